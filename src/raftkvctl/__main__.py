@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import signal
@@ -12,6 +13,9 @@ IS_PROGRAM = __name__ == "__main__" or os.path.basename(sys.argv[0]) == "raftkvc
 if IS_PROGRAM and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
     # Python would answer Ctrl-C with a traceback while modules are loaded; ``main`` handles it.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+if IS_PROGRAM:
+    # Modules are no garbage. To look for some in them, now and at the exit, takes a fifth of a ``get``.
+    gc.disable()
 
 from kvclient import KvClientError, LoginError, tls  # noqa: E402
 from kvclient.archive import ArchiveError  # noqa: E402
@@ -29,6 +33,9 @@ EXIT_BROKEN_PIPE = 141
 
 def main() -> None:
     """Run the command line."""
+    if IS_PROGRAM:
+        gc.freeze()
+        gc.enable()
     if isinstance(sys.stdout, io.TextIOWrapper):  # as etcdctl, whatever the locale says
         sys.stdout.reconfigure(encoding="utf-8", errors="surrogateescape")
     tls.SETTINGS.update(ca="--cacert", cert="--cert and --key")
