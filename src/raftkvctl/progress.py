@@ -11,11 +11,27 @@ T = TypeVar("T")
 PAUSE_S: Final = 3.0
 
 
+class Progress:
+    """Lines about work that takes long: none at first, then one every few seconds."""
+
+    def __init__(self) -> None:
+        self._next_s = time.monotonic() + PAUSE_S
+
+    @property
+    def is_due(self) -> bool:
+        """Whether it is time for a line."""
+        return time.monotonic() >= self._next_s
+
+    def say(self, line: str) -> None:
+        """Print one."""
+        print(line, file=sys.stderr, flush=True)
+        self._next_s = time.monotonic() + PAUSE_S
+
+
 def with_progress(items: Iterable[T], what: str) -> Iterator[T]:
     """The same items; every few seconds a line says how many there were."""
-    next_s = time.monotonic() + PAUSE_S
+    progress = Progress()
     for count, item in enumerate(items):
-        if time.monotonic() >= next_s:
-            print(f"{count} {what}", file=sys.stderr, flush=True)
-            next_s = time.monotonic() + PAUSE_S
+        if progress.is_due:
+            progress.say(f"{count} {what}")
         yield item

@@ -231,8 +231,9 @@ class OneMember:
     def peer_trouble(self, member_id: MemberId) -> str:
         return ""
 
-    def export_snapshot(self, deliver: Callable[[ApiError], None]) -> None:
+    def export_snapshot(self, deliver: Callable[[ApiError], None]) -> Callable[[], None]:
         deliver(ApiError(Code.UNAVAILABLE, "there is no disk here"))
+        return lambda: None
 
     def hash_backend(self, done: Callable[[int], None]) -> None:
         done(7)

@@ -36,7 +36,7 @@ from raftkv.api.services import (
     WATCH_PATH,
 )
 from raftkv.api.v3 import lease as v3_lease
-from raftkv.api.v3 import maintenance as v3_maintenance
+from raftkv.api.v3 import snapshot as v3_snapshot
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.watch import WatchStream
 
@@ -74,7 +74,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
                 host,
                 caller,
                 Level.ROOT,
-                lambda: v3_maintenance.snapshot(host, stream),
+                lambda: v3_snapshot.snapshot(host, stream),
                 _JsonCall(reply, m.SnapshotResponse).fail,
             )
 

@@ -249,8 +249,13 @@ class Host(Protocol):
     def transfer_leadership(self, to: MemberId, waiter: Waiter) -> None:
         """Hand leadership to another member."""
 
-    def export_snapshot(self, deliver: Callable[[SnapshotSource | ApiError], None]) -> None:
-        """Flush, then hand over a snapshot file in etcd's form, or why there is none."""
+    def export_snapshot(
+        self, deliver: Callable[[SnapshotSource | ApiError], None]
+    ) -> Callable[[], object]:
+        """Flush, then hand over a snapshot file in etcd's form, or why there is none.
+
+        Returns what gives it up before that.
+        """
 
     def when_forgotten(self, done: Callable[[], None]) -> None:
         """Call this once what compactions allowed to forget is gone from the backend."""

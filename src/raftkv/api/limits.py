@@ -23,5 +23,7 @@ LET_GO_AT_ONCE = 10_000
 """Watches of a closed stream that are forgotten in one step."""
 CHANGES_BYTES = 512 << 10
 """Of changes in one answer to a standby or an archiver."""
+SNAPSHOT_SILENCE_MS = 5000
+"""While a snapshot is written for a client; ``kvclient`` gives up after 30 s."""
 PASSWORDS_MAX = 4096
 """Passwords that are known to be right."""

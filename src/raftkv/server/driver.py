@@ -593,9 +593,11 @@ class Driver:
         """See ``api.host.Host``."""
         self._background.submit(work, done)
 
-    def export_snapshot(self, deliver: Callable[[SnapshotSource | ApiError], None]) -> None:
+    def export_snapshot(
+        self, deliver: Callable[[SnapshotSource | ApiError], None]
+    ) -> Callable[[], object]:
         """See ``api.host.Host``."""
-        self._store.exports.start(deliver)
+        return self._store.exports.start(deliver)
 
     def when_forgotten(self, done: Callable[[], None]) -> None:
         """See ``api.host.Host``."""

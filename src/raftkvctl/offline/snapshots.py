@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import BinaryIO
 
 from etcdwire import messages as m
-from kvclient import KvClientError
+from kvclient import Client, KvClientError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.past import archived
+from raftkvctl.progress import Progress
 
 EXIT_INTERRUPTED = 5
 
@@ -106,7 +107,7 @@ def _snapshot_save(options: Options, arguments: argparse.Namespace) -> int:
         with connect(options) as client, _make_private(partial) as file:
             path = b"/etcdserverpb.Maintenance/Status"
             version = client.call(path, m.StatusRequest(), m.StatusResponse).storageVersion
-            client.snapshot(file.write)
+            _receive(client, file)
             file.flush()
             os.fsync(file.fileno())
         partial.replace(arguments.file)
@@ -129,11 +130,25 @@ def _snapshot_to_pipe(options: Options) -> int:
         )
     try:
         with connect(options) as client:
-            client.snapshot(sys.stdout.buffer.write)
+            _receive(client, sys.stdout.buffer)
     except KvClientError as error:
         print(f"Error: the snapshot is incomplete: {error.message}", file=sys.stderr)
         return EXIT_INTERRUPTED
     return 0
+
+
+def _receive(client: Client, file: BinaryIO) -> None:
+    """Write a snapshot to a file, and say how far it is."""
+    progress, size_bytes = Progress(), 0
+
+    def write(piece: bytes) -> None:
+        nonlocal size_bytes
+        size_bytes += file.write(piece)
+        if progress.is_due:
+            received = f"{printing.size_text(size_bytes)} received"
+            progress.say(received if size_bytes else "The member is writing the snapshot")
+
+    client.snapshot(write)
 
 
 def _make_private(path: Path) -> BinaryIO:

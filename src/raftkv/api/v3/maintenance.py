@@ -11,7 +11,7 @@ from etcdwire import messages as m
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode_request, encode
 from raftkv.api.calls import AlteredCall, Call, confirm_rights, note_done, propose, read
-from raftkv.api.host import Host, SnapshotSource, error_of
+from raftkv.api.host import Host, error_of
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION, STORAGE_VERSION
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
 from raftkv.replica.effects import Rejected
@@ -23,8 +23,6 @@ _VERSION: Final = re.compile(r"\d+\.\d+(\.\d+)?", re.ASCII)
 _MAJOR, _MINOR = map(int, CLUSTER_VERSION.split(".")[:2])
 _OLDER: Final = [_MAJOR, _MINOR - 1]
 """The only version that etcd goes back to."""
-SNAPSHOT_RETRY_S: Final = 0.02
-SNAPSHOT_PENDING_BYTES: Final = 1 << 20
 
 
 def _header(host: Host) -> m.ResponseHeader:
@@ -235,42 +233,3 @@ class OutStream(Protocol):
     @property
     def is_open(self) -> bool:
         """Whether the client still listens."""
-
-
-def snapshot(host: Host, stream: OutStream) -> None:
-    """Stream a consistent snapshot, never more than the client takes."""
-
-    def deliver(found: SnapshotSource | errors.ApiError) -> None:
-        if isinstance(found, errors.ApiError):
-            stream.finish(found)
-        else:
-            _Pump(host, stream, found).run()
-
-    host.export_snapshot(deliver)
-
-
-class _Pump:
-    def __init__(self, host: Host, stream: OutStream, source: SnapshotSource) -> None:
-        self._host = host
-        self._stream = stream
-        self._source = source
-        self._left = source.size_bytes
-
-    def run(self) -> None:
-        """Send pieces until the client's window is full, then come back."""
-        stream = self._stream
-        if not stream.is_open:
-            self._source.close()
-            return
-        if stream.pending_bytes() > SNAPSHOT_PENDING_BYTES:
-            self._host.call_later(SNAPSHOT_RETRY_S, self.run)
-            return
-        chunk = self._source.next_chunk()
-        if chunk is None:
-            self._source.close()
-            stream.finish()
-            return
-        self._left = max(self._left - len(chunk), 0)
-        header = m.ResponseHeader(self._host.cluster_id, self._host.member_id, 0, self._host.term)
-        stream.send(encode(m.SnapshotResponse(header, self._left, chunk, STORAGE_VERSION)))
-        self._host.call_later(0, self.run)

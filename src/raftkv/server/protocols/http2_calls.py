@@ -37,7 +37,7 @@ from raftkv.api.services import (
     Unary,
 )
 from raftkv.api.v3 import health as grpc_health
-from raftkv.api.v3 import maintenance as v3_maintenance
+from raftkv.api.v3 import snapshot as v3_snapshot
 from raftkv.api.v3.kv import range_of_age
 from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.api.v3.lease import KeepAliveStream
@@ -338,7 +338,7 @@ class Http2Calls:
                 host,
                 caller,
                 Level.ROOT,
-                lambda: v3_maintenance.snapshot(host, stream),
+                lambda: v3_snapshot.snapshot(host, stream),
                 stream.finish,
             )
         if host.audit is not None and stream.on_message is not None:

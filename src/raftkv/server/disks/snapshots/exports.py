@@ -61,11 +61,12 @@ class Exports:
         self._tasks: set[asyncio.Task[None]] = set()
         self._number = 0
 
-    def start(self, deliver: Deliver) -> None:
-        """Write all that is applied now, and hand it over."""
+    def start(self, deliver: Deliver) -> Callable[[], object]:
+        """Write all that is applied now, and hand it over; returns what gives it up."""
         task = asyncio.get_running_loop().create_task(self._run(deliver))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task.cancel
 
     async def _run(self, deliver: Deliver) -> None:
         async with self._turn:

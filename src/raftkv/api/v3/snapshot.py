@@ -1,0 +1,78 @@
+"""``Maintenance.Snapshot``: a consistent snapshot as a stream, never more than the client takes.
+
+The member writes the whole file first, which takes minutes for a large store. Meanwhile it sends
+answers without bytes: clients and load balancers give up on a silent stream.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from etcdwire import messages as m
+from etcdwire.errors import ApiError
+from etcdwire.protobuf import encode
+from raftkv.api import limits
+from raftkv.api.host import Host, SnapshotSource
+from raftkv.api.v3.maintenance import OutStream
+from raftkv.api.versions import STORAGE_VERSION
+
+RETRY_S: Final = 0.02
+PENDING_BYTES: Final = 1 << 20
+
+
+def snapshot(host: Host, stream: OutStream) -> None:
+    """Serve one call."""
+    _Transfer(host, stream).begin()
+
+
+class _Transfer:
+    def __init__(self, host: Host, stream: OutStream) -> None:
+        self._host = host
+        self._stream = stream
+        self._is_waiting = True
+
+    def begin(self) -> None:
+        self._give_up = self._host.export_snapshot(self._deliver)
+        self._wait()
+
+    def _wait(self) -> None:
+        if self._is_waiting:
+            self._host.call_later(limits.SNAPSHOT_SILENCE_MS / 1000, self._break_silence)
+
+    def _break_silence(self) -> None:
+        if not self._is_waiting:
+            return
+        if self._stream.is_open:
+            self._send(b"", max(self._host.used_bytes(), 1))  # clients take 0 for the end
+            self._wait()
+        else:
+            self._give_up()
+
+    def _deliver(self, found: SnapshotSource | ApiError) -> None:
+        self._is_waiting = False
+        if isinstance(found, ApiError):
+            self._stream.finish(found)
+        else:
+            self._pump(found, found.size_bytes)
+
+    def _pump(self, source: SnapshotSource, left_bytes: int) -> None:
+        """Send pieces until the client's window is full, then come back."""
+        stream = self._stream
+        if not stream.is_open:
+            source.close()
+            return
+        if stream.pending_bytes() > PENDING_BYTES:
+            self._host.call_later(RETRY_S, lambda: self._pump(source, left_bytes))
+            return
+        chunk = source.next_chunk()
+        if chunk is None:
+            source.close()
+            stream.finish()
+            return
+        left_bytes = max(left_bytes - len(chunk), 0)
+        self._send(chunk, left_bytes)
+        self._host.call_later(0, lambda: self._pump(source, left_bytes))
+
+    def _send(self, chunk: bytes, left_bytes: int) -> None:
+        header = m.ResponseHeader(self._host.cluster_id, self._host.member_id, 0, self._host.term)
+        self._stream.send(encode(m.SnapshotResponse(header, left_bytes, chunk, STORAGE_VERSION)))
