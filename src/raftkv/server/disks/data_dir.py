@@ -3,6 +3,7 @@
 <data-dir>/member/store/        LMDB: everything applied
 <data-dir>/member/wal/          the log (or --wal-dir)
 <data-dir>/member/incarnation   how often this member started: makes its proposals unique
+<data-dir>/member/stopped       see ``clean_stop``
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from raftkv.replica.inputs import Boot
 from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_state
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import StandbyState
+from raftkv.server.disks.clean_stop import take_clean_stop
 from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config
@@ -209,8 +211,10 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     _refuse_diverged(member)
     for left_over in ("store.old", "store.next", "store.defrag"):
         remove(member / left_over)
-    for path in (*list_segments(wal_dir), member / "store" / "data.mdb"):
+    for path in list_segments(wal_dir):
         read_anew(path)
+    if not take_clean_stop(member):
+        read_anew(member / "store" / "data.mdb")
     wal, contents = Wal.open(wal_dir)
     environment = Environment(member / "store")
     prepare_index(environment, partial(progress.tell, "indexing the store"))

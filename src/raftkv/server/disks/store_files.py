@@ -20,6 +20,7 @@ from raftkv.api.measures.figures import Histogram
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.index_building import prepare_index
+from raftkv.server.disks.clean_stop import note_clean_stop
 from raftkv.server.disks.data_dir import StoreView, exchange_stores
 from raftkv.server.disks.threads import FlushBatch, FlushThread
 from raftkv.server.process.large_files import end_in_background
@@ -91,6 +92,8 @@ class StoreFiles:
         self.view.view.close()
         self._environment.close()
         self._is_closed = True
+        if self.thread.failure is None and not self.thread.is_out_of_space:
+            note_clean_stop(self.member)
 
     # --- writing ----------------------------------------------------------------------------
 
