@@ -10,7 +10,8 @@ CHUNK_BYTES = 64 << 10
 """Of a snapshot for another member, read and sent at once."""
 PAGES_BYTES = 1 << 20
 """Of a snapshot that is made of pages: read and written at once."""
-PAGES_PER_SYNC_BYTES = 16 << 20
+UNWRITTEN_BYTES = 8 << 20
+"""Of any snapshot: so much may wait in the kernel's cache, and a sync of the log behind it."""
 ROWS_IN_MEMORY = 5_000_000
 """Of more rows the index is kept in the backend: in memory it takes 1.7 GB,
 and seven seconds at a start. Writes are faster with an index in memory.

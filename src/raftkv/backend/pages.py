@@ -41,14 +41,9 @@ def export_pages(environment: Environment, file: BinaryIO) -> None:
         copied = threads.submit(_copy, environment, sink)
         try:
             with os.fdopen(source, "rb", buffering=0) as pages:
-                unsynced_bytes = 0
                 while some := pages.read(limits.PAGES_BYTES):
                     digest.update(some)
                     file.write(some)
-                    unsynced_bytes += len(some)
-                    if unsynced_bytes >= limits.PAGES_PER_SYNC_BYTES:
-                        _sync(file)
-                        unsynced_bytes = 0
         except OSError:
             with suppress(StorageError):  # it could not go on either
                 copied.result()
@@ -62,17 +57,6 @@ def _copy(environment: Environment, sink: int) -> None:
         environment.copy_into(sink)
     finally:
         os.close(sink)
-
-
-def _sync(file: BinaryIO) -> None:
-    """Leave the member's log and store their disk and memory.
-
-    Syncs of the log would wait for all that is not written yet, and the copy would take the place of the
-    store's own pages in the kernel's cache.
-    """
-    file.flush()
-    os.fdatasync(file.fileno())
-    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def import_pages(path: Path, directory: Path) -> None:

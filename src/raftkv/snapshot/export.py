@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 from etcdwire.protobuf import decode
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import is_v2_row
-from raftkv.backend import schema
+from raftkv.backend import limits, schema
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
@@ -80,17 +80,28 @@ def new_file(target: Path) -> BinaryIO:
 
 
 class _SparingFile(io.FileIO):
-    """A file that fails before it has filled the disk: a member writes there, and would have to wait."""
+    """A file that leaves a member on the same disk its room, its turns and its memory.
+
+    It fails before it has filled the disk. It is synced as it grows, or the syncs of the log would wait
+    for gigabytes. And it does not take the place of the store's pages in the kernel's cache.
+    """
 
     def __init__(self, descriptor: int) -> None:
         super().__init__(descriptor, "wb")
         self._spared_bytes = min(free_bytes(descriptor) // SPARED_PART, RESERVE_BYTES)
+        self._unwritten_bytes = 0
 
     def write(self, data: Buffer, /) -> int:
         """Write, unless too little would be left."""
         if free_bytes(self.fileno()) < self._spared_bytes + memoryview(data).nbytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        return super().write(data)
+        count = super().write(data)
+        self._unwritten_bytes += count
+        if self._unwritten_bytes >= limits.UNWRITTEN_BYTES:
+            self._unwritten_bytes = 0
+            os.fdatasync(self.fileno())
+            os.posix_fadvise(self.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return count
 
 
 def sparing_file(target: Path) -> BinaryIO:

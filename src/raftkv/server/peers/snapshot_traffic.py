@@ -33,7 +33,7 @@ from raftkv.values import Index, MemberId, Term
 
 RETRY_S: Final = 0.5
 GIVE_UP_S: Final = 600.0
-"""How long a transfer that breaks off is tried again."""
+"""How long a transfer that breaks off is tried again without getting any further."""
 PAUSE_MIN_S: Final = 2.0
 PAUSE_MAX_S: Final = 60.0
 PAUSE_PART: Final = 4
@@ -196,13 +196,16 @@ class SnapshotTraffic:
                 return False
             _LOG.info("sending snapshot at index %d to %x", spool.index, wanted.to)
             pace = Pace(self._given_bytes_per_s, lambda: host.applied_index)
+            sent_bytes = spool.sent_bytes
             try:
                 return await send_snapshot(
                     host, wanted.to, url, spool, wanted.term, host.peer_context, pace
                 )
             except (OSError, asyncio.TimeoutError, ValueError) as error:
                 _LOG.warning("snapshot to %x broke off: %s", wanted.to, error)
-                if loop.time() >= give_up:
+                if spool.sent_bytes > sent_bytes:
+                    give_up = loop.time() + GIVE_UP_S
+                elif loop.time() >= give_up:
                     return False
             await asyncio.sleep(RETRY_S)
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,8 +19,8 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from etcdwire.data_classes import frozen
-from raftkv.backend import schema
+from etcdwire.data_classes import changeable
+from raftkv.backend import limits, schema
 from raftkv.backend.environment import Environment
 from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
@@ -36,7 +37,7 @@ PIECE_BYTES: Final = 256 << 10
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 
 
-@frozen
+@changeable
 class Spool:
     """A snapshot that waits in a file to be sent."""
 
@@ -45,6 +46,8 @@ class Spool:
     index: Index
     term: Term
     size_bytes: int
+    sent_bytes: int = 0
+    """How far the furthest attempt has come."""
 
 
 class SnapshotRefused(Exception):  # noqa: N818 - the receiver's word, not a failure of ours
@@ -89,7 +92,7 @@ async def send_snapshot(
         offset = int(answer.get("offset", 0))
         if offset:
             _LOG.info("going on with byte %d of %d", offset, spool.size_bytes)
-        await _send_file(writer, spool.path, offset, pace)
+        await _send_file(writer, spool, offset, pace)
         answer = await asyncio.wait_for(reader.readline(), INSTALL_TIMEOUT_S)
         if not answer:
             raise ConnectionResetError("the member hung up before it had installed it")
@@ -98,13 +101,14 @@ async def send_snapshot(
         writer.close()
 
 
-async def _send_file(writer: asyncio.StreamWriter, path: Path, offset: int, pace: Pace) -> None:
+async def _send_file(writer: asyncio.StreamWriter, spool: Spool, offset: int, pace: Pace) -> None:
     loop = asyncio.get_running_loop()
     due_s = loop.time()
-    with path.open("rb", buffering=0) as file:
+    with spool.path.open("rb", buffering=0) as file:
         file.seek(offset)
         while piece := file.read(PIECE_BYTES):
             await _write(writer, len(piece).to_bytes(4, "big") + piece)
+            spool.sent_bytes = max(spool.sent_bytes, file.tell())
             now_s = loop.time()
             # Never to send in a burst what could not be sent before: that is what traffic feels.
             due_s = max(due_s + len(piece) / pace.read_bytes_per_s(now_s), now_s - 1)
@@ -156,6 +160,7 @@ class IncomingSnapshot:
         if self._is_named:
             self._take_front(named)
         self._file = self.path.open("ab")
+        self._unwritten_bytes = 0
         size_bytes = int(named.get("size", 0))
         if self._file.tell() > size_bytes:
             self._file.truncate(0)
@@ -177,6 +182,12 @@ class IncomingSnapshot:
             self._take_front(json.loads(chunk))
             return
         self._file.write(chunk)
+        self._unwritten_bytes += len(chunk)
+        if self._unwritten_bytes >= limits.UNWRITTEN_BYTES:
+            # This has the kernel begin to write, and does not wait. Left alone it writes half a
+            # minute's worth at once, and whoever syncs on this disk waits for that.
+            self._unwritten_bytes = 0
+            os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def finish(self, answer: Callable[[bool], None]) -> None:
         """All pieces are here."""

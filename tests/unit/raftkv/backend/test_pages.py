@@ -27,7 +27,6 @@ ROWS = 3000
 def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Environment]:
     monkeypatch.setattr(limits, "ROWS_IN_MEMORY", 10)
     monkeypatch.setattr(limits, "PAGES_BYTES", 5000)
-    monkeypatch.setattr(limits, "PAGES_PER_SYNC_BYTES", 20_000)
     environment = Environment(tmp_path / "source")
     chance = random.Random(1)
     write(environment, [row_of(chance, number) for number in range(1, ROWS + 1)], 7)

@@ -27,6 +27,17 @@ from raftkv.values import Index, MemberId, Term
 PIECE_BYTES = 1000
 
 
+def leader_of(told: asyncio.Queue[Any], *, takes_pages: bool) -> Any:
+    return SimpleNamespace(
+        term=Term(1),
+        feed=told.put_nowait,
+        takes_pages=lambda _: takes_pages,
+        peer_url=lambda _: "http://127.0.0.1",
+        is_removed=lambda _: False,
+        peer_context=None,
+    )
+
+
 def test_a_member_that_hangs_up_during_a_pause_has_broken_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,14 +130,7 @@ def test_rows_are_sent_where_pages_cannot(
         return bool(arguments[3].path.read_bytes() == b"rows")
 
     monkeypatch.setattr(snapshot_traffic, "send_snapshot", send)
-    host: Any = SimpleNamespace(
-        term=Term(1),
-        feed=told.put_nowait,
-        takes_pages=lambda _: takes_pages,
-        peer_url=lambda _: "http://127.0.0.1",
-        is_removed=lambda _: False,
-        peer_context=None,
-    )
+    host = leader_of(told, takes_pages=takes_pages)
     files = SimpleNamespace(member=tmp_path, used_bytes=1, size_bytes=lambda: size_bytes)
     store: Any = SimpleNamespace(files=files, snapshots=SimpleNamespace(write=write))
 
@@ -138,6 +142,42 @@ def test_rows_are_sent_where_pages_cannot(
     loop.run_until_complete(ask())
     loop.close()
     assert verbs == tried
+
+
+@pytest.mark.parametrize("gets_further", [True, False])
+def test_a_transfer_goes_on_for_as_long_as_it_gets_further(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gets_further: bool
+) -> None:
+    told: asyncio.Queue[SnapshotSent] = asyncio.Queue()
+    attempts: list[int] = []
+
+    async def write(_: str, path: Path) -> bytes:
+        await asyncio.to_thread(path.write_bytes, b"rows")
+        return b'{"index": 9, "term": 1}'
+
+    async def send(*arguments: Any) -> bool:
+        spool = arguments[3]
+        attempts.append(spool.sent_bytes)
+        spool.sent_bytes += gets_further
+        if len(attempts) < 3:
+            raise ConnectionResetError
+        return True
+
+    monkeypatch.setattr(snapshot_traffic, "send_snapshot", send)
+    for name in ("GIVE_UP_S", "PAUSE_MAX_S"):  # as if each attempt took hours
+        monkeypatch.setattr(snapshot_traffic, name, 0)
+    files = SimpleNamespace(member=tmp_path, used_bytes=1)
+    store: Any = SimpleNamespace(files=files, snapshots=SimpleNamespace(write=write))
+
+    async def ask() -> None:
+        host = leader_of(told, takes_pages=False)
+        SnapshotTraffic(host, store, 0).send(SendSnapshot(MemberId(2), Index(7), Term(1)))
+        assert (await told.get()).ok == gets_further
+
+    loop = new_event_loop()
+    loop.run_until_complete(ask())
+    loop.close()
+    assert attempts == ([0, 1, 2] if gets_further else [0])
 
 
 def test_what_a_former_leader_began_goes_when_another_state_has_come(tmp_path: Path) -> None:
