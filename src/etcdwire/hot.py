@@ -233,6 +233,12 @@ def encode_tombstone(key: bytes, mod_revision: int) -> bytes:
     )
 
 
+def encode_tombstones(keys: list[bytes], mod_revision: int) -> list[bytes]:
+    """The same for the keys that one revision deletes."""
+    tail = b"\x18" + encode_varint(mod_revision)
+    return [b"\x0a%b%b%b" % (encode_varint(len(key)), key, tail) for key in keys]
+
+
 def encode_field(tag: bytes, payload: bytes) -> bytes:
     """One length-delimited field."""
     size = len(payload)

@@ -427,10 +427,11 @@ def _trust_half_a_revision(
     return not any(name >= key and (range_end == b"\0" or name < range_end) for name in changed)
 
 
-def _count_round(self: KeyValueStore) -> int:
+def _count_round(self: KeyValueStore, _: int) -> range:
     """As if the place within a revision had no end."""
     place, self._sub = self._sub % limits.CHANGES_PER_REVISION, self._sub + 1
-    return (self.revision + 1) << (SUB_BITS + 1) | place << 1
+    row_id = (self.revision + 1) << (SUB_BITS + 1) | place << 1 | 1
+    return range(row_id, row_id + 1)
 
 
 def _use_users(self: Machine, rows: list[tuple[bytes, bytes]]) -> None:
@@ -457,7 +458,7 @@ _MUTANTS: dict[str, tuple[int, object, str, object]] = {
         79, KeyValueStore, "is_unchanged_since", _trust_half_a_revision,
     ),
     "a revision has more changes than it can count": (
-        0, KeyValueStore, "_new_row_id", _count_round,
+        0, KeyValueStore, "_new_deletion_ids", _count_round,
     ),
     "users that were deleted come back": (4, Machine, "use_users", _use_users),
     "a lease that was ending lives on": (0, LeaseClock, "start", _start),

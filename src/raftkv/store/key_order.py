@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
+from itertools import chain
 
 from raftkv.store import limits
 
@@ -34,6 +35,19 @@ class KeyOrder:
             self._blocks.insert(at + 1, block[limits.BLOCK_KEYS :])
             self._firsts.insert(at + 1, block[limits.BLOCK_KEYS])
             del block[limits.BLOCK_KEYS :]
+
+    def add_all(self, keys: list[bytes]) -> None:
+        """Insert keys that are not in the set; many are sorted in with the blocks around them."""
+        size = limits.BLOCK_KEYS
+        if len(keys) <= size:
+            for key in keys:
+                self.add(key)
+            return
+        first = max(bisect_right(self._firsts, min(keys)) - 1, 0)
+        end = max(bisect_right(self._firsts, max(keys)), 1)
+        merged = sorted(chain(*self._blocks[first:end], keys))
+        self._blocks[first:end] = [merged[at : at + size] for at in range(0, len(merged), size)]
+        self._firsts[first:end] = merged[::size]
 
     def remove(self, key: bytes) -> None:
         """Remove a key that is in the set."""

@@ -126,9 +126,9 @@ class LargeStore(KeyValueStore):
         else:
             rows.append(row_id)
 
-    def forget_flushed(self, row_ids: list[int]) -> None:
+    def _release(self, row_ids: list[int]) -> None:
         rows = [row for row_id in row_ids if (row := self._overlay.pop(row_id, None)) is not None]
-        for key in {key_of(row) for row in rows}:
+        for key in dict.fromkeys(map(key_of, rows)):
             fresh = self._fresh[key]
             del fresh[: bisect_right(fresh, row_ids[-1])]
             if not fresh:
@@ -201,17 +201,17 @@ class LargeStore(KeyValueStore):
         self._live_count += (not row_id & 1) - bool(live)
         return live
 
-    def _note_deletion(self, key: bytes, row_id: int) -> int:
-        previous = self._newest(key)
-        self._add(key, row_id)
-        self._live_count -= 1
-        return previous
-
-    def _live_keys(self, key: bytes, range_end: bytes) -> list[bytes]:
-        if not range_end:
-            return [key] if self._live(key) else []
-        found = self._scan(*bounds_of(key, range_end))
-        return [name for name, row_id in found if row_id and not row_id & 1]
+    def _note_deletions(self, keys: list[bytes], row_ids: list[int]) -> None:
+        fresh, unlisted = self._fresh, list[bytes]()
+        for key, row_id in zip(keys, row_ids, strict=True):
+            if key in fresh:
+                fresh[key].append(row_id)
+            else:
+                fresh[key] = [row_id]
+                if key not in self._unordered:  # which has every such key that exists
+                    unlisted.append(key)
+        self._order.add_all(unlisted)
+        self._live_count -= len(keys)
 
     # --- forgetting -------------------------------------------------------------------------
 
@@ -219,7 +219,7 @@ class LargeStore(KeyValueStore):
         """As in the base, but in the order of the rows: only what changed since the last time can
         have left something behind. The index shows such rows until they are deleted.
         """
-        if not self.has_garbage:
+        if not self.has_garbage or self._committed:  # memory may name rows that are deleted
             return []
         until = self._forget_until = self._forget_until or self._may_forget_until
         limit = (until + 1 << _SHIFT) - 1
@@ -267,7 +267,7 @@ class LargeStore(KeyValueStore):
         return [row_id for _, row_id in found if row_id and not row_id & 1]
 
     def origins(self, key: bytes, range_end: bytes) -> list[Origin]:
-        return list(map(self._latest, self._live_keys(key, range_end)))
+        return list(map(self._latest, self._live_rows(key, range_end)[0]))
 
     def keys_at_most(self, key: bytes, range_end: bytes) -> int:
         if not range_end:

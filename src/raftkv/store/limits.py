@@ -9,6 +9,8 @@ CHANGES_PER_REVISION = 1 << 20
 """What the place within a revision can count in a row id; see ``mvcc``. Never larger."""
 BLOCK_KEYS = 512
 """Of the order of keys: an insert into a block takes less than a microsecond."""
+RELEASED_ROWS = 5000
+"""Leave memory in one step once they are committed: up to 10 ms in a large store."""
 BLOCKS_COUNTED = 8
 """More blocks are estimated, not counted."""
 KEYS_COUNTED = 2048

@@ -4,13 +4,8 @@ Every change gets a *row id*: ``main revision << 21 | sub revision << 1 | delete
 time, are the backend's keys, and tell a deletion without looking at the row. A request that changes
 more keys than a revision can count goes on in the next one.
 
-Per key, in ``_index``, one flat list (a million keys must fit in memory):
-
-    [create_revision, version, row id, row id, ...]        row ids ascending, newest last
-
-``create_revision`` and ``version`` describe the newest generation; older generations are distinguished
-by their deletion bit. Rows since the last flush are in ``_overlay``; older ones in the backend,
-reached through ``ReadView``.
+``_index`` has the history of each key (``key_history``). Rows since the last flush are in ``_overlay``;
+older ones in the backend, reached through ``ReadView``.
 """
 
 from __future__ import annotations
@@ -18,21 +13,22 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice, takewhile
+from itertools import islice, repeat, takewhile
 from typing import Final, NamedTuple
 
-from etcdwire.changes.rows import key_of, lease_of, origin_of
+from etcdwire.changes.rows import key_of, lease_of
 from etcdwire.errors import (
     COMPACTED,
     FUTURE_REVISION,
     KEY_NOT_FOUND,
     RequestError,
 )
-from etcdwire.hot import encode_key_value, encode_tombstone, join_key_value
+from etcdwire.hot import encode_key_value, encode_tombstones, join_key_value
 from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from raftkv.store import limits
 from raftkv.store.interfaces import Attachments, NoLeases, ReadView
+from raftkv.store.key_history import add_change, read_origin, visible_at
 from raftkv.store.key_order import KeyOrder
 
 SUB_BITS: Final = 20
@@ -55,6 +51,8 @@ class Change(NamedTuple):
     """Row id before this change, 0 when the key did not exist."""
 
 
+_new: Final = tuple.__new__
+"""The constructor of a named tuple takes as long again."""
 Origin = tuple[int, int, int]
 """Row id, create revision and version of a key."""
 
@@ -63,6 +61,7 @@ class KeyValueStore:
     """All keys and revisions of one member."""
 
     __slots__ = (
+        "_committed",
         "_forget_from",
         "_forget_until",
         "_gone_count",
@@ -88,6 +87,8 @@ class KeyValueStore:
         self._index: dict[bytes, list[int]] = {}
         self._order = KeyOrder()
         self._overlay: dict[int, bytes] = {}
+        self._committed: deque[list[int]] = deque()
+        """Rows that need not be in the overlay any more, in slices."""
         self._sub = 0
         self._gone_count = 0
         """Keys of the index that are deleted."""
@@ -133,9 +134,9 @@ class KeyValueStore:
                 if row_id & 1:
                     index[key] = [main, 0, row_id]
                 else:
-                    index[key] = [*_origin_of(row, len(key), main), row_id]
+                    index[key] = [*read_origin(row, len(key), main), row_id]
             else:
-                _append(history, row_id)
+                add_change(history, row_id)
             last = main
         store._gone_count = sum(history[-1] & 1 for history in index.values())
         store.revision = max(revision, last, 1)
@@ -169,6 +170,13 @@ class KeyValueStore:
         row_id = (self.revision + 1) << _SHIFT | self._sub << 1
         self._sub += 1
         return row_id
+
+    def _new_deletion_ids(self, count: int) -> range:
+        """The row ids of the next deletions, as many of them as one revision has room for."""
+        first = self._new_row_id() | 1
+        more = min(count - 1, limits.CHANGES_PER_REVISION - self._sub)
+        self._sub += more
+        return range(first, first + 2 * more + 1, 2)
 
     @property
     def revision_so_far(self) -> int:
@@ -244,57 +252,73 @@ class KeyValueStore:
         history = self._index.get(key)
         if history is None:
             main = row_id >> _SHIFT
-            origin = (main, 0) if is_gone else _origin_of(row, len(key), main)
+            origin = (main, 0) if is_gone else read_origin(row, len(key), main)
             self._index[key] = [*origin, row_id]
             self._order.add(key)
             self._gone_count += is_gone
             return 0
         previous = history[-1]
         self._gone_count += is_gone - (previous & 1)
-        _append(history, row_id)
+        add_change(history, row_id)
         return 0 if previous & 1 else previous
 
     def delete_range(self, key: bytes, range_end: bytes) -> list[Change]:
         """Delete what exists in the range, in key order."""
-        return self._delete(self._live_keys(key, range_end))
+        return self._delete(*self._live_rows(key, range_end))
 
     def delete_keys(self, keys: list[bytes]) -> list[Change]:
         """Delete these keys, as far as they exist."""
-        return self._delete([key for key in keys if self._live_keys(key, b"")])
+        found = {key: row_id for key in keys if (row_id := self._live(key))}
+        return self._delete(list(found), list(found.values()))
 
-    def _delete(self, keys: list[bytes]) -> list[Change]:
-        deleted: list[Change] = []
-        for name in keys:
-            row_id = self._new_row_id() | 1
-            main = row_id >> _SHIFT
-            row = encode_tombstone(name, main)
-            change = Change(row_id, name, row, self._note_deletion(name, row_id))
-            self._overlay[row_id] = row
-            if self._key_lease:
-                self.leases.attach(name, 0)
-            deleted.append(change)
-            self._recent.append((main, name))
-        self.changes.extend(deleted)
+    def _delete(self, keys: list[bytes], previous: list[int]) -> list[Change]:
+        """Each step is done for all keys at once: there may be a million, and everybody waits."""
+        row_ids: list[int] = []
+        rows: list[bytes] = []
+        while len(row_ids) < len(keys):
+            ids = self._new_deletion_ids(len(keys) - len(row_ids))
+            some, main = keys[len(row_ids) : len(row_ids) + len(ids)], ids[0] >> _SHIFT
+            row_ids += ids
+            rows += encode_tombstones(some, main)
+            self._recent.extend(zip(repeat(main), some))
+        self._note_deletions(keys, row_ids)
+        self._overlay.update(zip(row_ids, rows, strict=True))
+        if self._key_lease:
+            for key in filter(self._key_lease.__contains__, keys):
+                self.leases.attach(key, 0)
+        deleted = [_new(Change, one) for one in zip(row_ids, keys, rows, previous, strict=True)]
+        self.changes += deleted
         return deleted
 
-    def _note_deletion(self, key: bytes, row_id: int) -> int:
-        """Add the deletion of a key that exists to the index; the row before it."""
-        history = self._index[key]
-        previous = history[-1]
-        history.append(row_id)
-        self._gone_count += 1
-        return previous
-
-    def _live_keys(self, key: bytes, range_end: bytes) -> list[bytes]:
+    def _note_deletions(self, keys: list[bytes], row_ids: list[int]) -> None:
+        """Add the deletions of keys that exist to the index."""
         index = self._index
+        for key, row_id in zip(keys, row_ids, strict=True):
+            index[key].append(row_id)
+        self._gone_count += len(keys)
+
+    def _live(self, key: bytes) -> int:
+        """The row id of a key, 0 when it does not exist."""
+        history = self._index.get(key)
+        return 0 if history is None or history[-1] & 1 else history[-1]
+
+    def _live_rows(self, key: bytes, range_end: bytes) -> tuple[list[bytes], list[int]]:
+        """The keys that exist in a range, and their row ids."""
         if not range_end:
-            history = index.get(key)
-            return [key] if history is not None and not history[-1] & 1 else []
-        return [
-            name
-            for name in self._order.scan(*bounds_of(key, range_end))
-            if not index[name][-1] & 1
-        ]
+            row_id = self._live(key)
+            return ([key], [row_id]) if row_id else ([], [])
+        keys: list[bytes] = []
+        row_ids: list[int] = []
+        for name, row_id in self._scan(*bounds_of(key, range_end)):
+            if row_id and not row_id & 1:
+                keys.append(name)
+                row_ids.append(row_id)
+        return keys, row_ids
+
+    def _scan(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, int]]:
+        """(key, newest row) of a range, in order."""
+        index = self._index
+        return ((name, index[name][-1]) for name in self._order.scan(start, end))
 
     # --- forgetting -------------------------------------------------------------------------
 
@@ -439,14 +463,14 @@ class KeyValueStore:
         index = self._index
         if not range_end:
             history = index.get(key)
-            row_id = _visible(history, revision) if history is not None else 0
+            row_id = visible_at(history, revision) if history is not None else 0
             return [row_id] if row_id else []
         out: list[int] = []
         if revision <= 0:
             names = self._order.scan(*bounds_of(key, range_end))
             return [row_id for name in names if not (row_id := index[name][-1]) & 1]
         for name in self._order.scan(*bounds_of(key, range_end)):
-            row_id = _visible(index[name], revision)
+            row_id = visible_at(index[name], revision)
             if row_id:
                 out.append(row_id)
         return out
@@ -486,7 +510,7 @@ class KeyValueStore:
         """(key, row id at a revision or 0) of up to so many keys, from a key on."""
         index = self._index
         for key in islice(self._order.scan(*bounds_of(first, range_end)), keys_max):
-            yield key, _visible(index[key], revision)
+            yield key, visible_at(index[key], revision)
 
     def versions_from(
         self, key: bytes, below: int, end: bytes | None
@@ -536,7 +560,7 @@ class KeyValueStore:
     def is_visible(self, row_id: int, row: bytes, revision: int) -> bool:
         """Whether a row is what its key has at a revision."""
         history = self._index.get(key_of(row))
-        return history is not None and _visible(history, revision) == row_id
+        return history is not None and visible_at(history, revision) == row_id
 
     def previous_id(self, key: bytes, row_id: int) -> int:
         """The row id of the live value before this row, 0 when there was none or it is compacted."""
@@ -563,6 +587,8 @@ class KeyValueStore:
 
     def take_over(self, other: KeyValueStore) -> None:
         """Go on with what another store has in memory, but for its index; see ``current``."""
+        while other.release_slice():
+            pass
         other._successor = self
         self._held = other._held
         self._overlay = other._overlay
@@ -590,7 +616,21 @@ class KeyValueStore:
         self._view = view
 
     def forget_flushed(self, row_ids: list[int]) -> None:
-        """Drop rows from the overlay that the backend has committed and the view shows."""
+        """Drop rows from the overlay that the backend has committed and the view shows.
+
+        Of very many only the first go at once; ``release_slice`` goes on with the others.
+        """
+        size = limits.RELEASED_ROWS
+        self._committed.extend(row_ids[at : at + size] for at in range(0, len(row_ids), size))
+        self.release_slice()
+
+    def release_slice(self) -> bool:
+        """Drop the oldest of those rows; whether there are more."""
+        if self._committed:
+            self._release(self._committed.popleft())
+        return bool(self._committed)
+
+    def _release(self, row_ids: list[int]) -> None:
         overlay = self._overlay
         for row_id in row_ids:
             overlay.pop(row_id, None)
@@ -611,31 +651,6 @@ def sub_revision(row_id: int) -> int:
     return (row_id & _MASK) >> 1
 
 
-def _append(history: list[int], row_id: int) -> None:
-    """Add a change to a key's history, keeping generation data of its newest generation."""
-    if row_id & 1:
-        history.append(row_id)
-        return
-    if history[-1] & 1:
-        history[0] = row_id >> _SHIFT
-        history[1] = 1
-    else:
-        history[1] += 1
-    history.append(row_id)
-
-
-def _visible(history: list[int], revision: int) -> int:
-    """The row id of a key at a revision (0: now), 0 when it does not exist then."""
-    if revision <= 0:
-        row_id = history[-1]
-    else:
-        at = bisect_right(history, revision << _SHIFT | _MASK, 2)
-        if at == 2:
-            return 0
-        row_id = history[at - 1]
-    return 0 if row_id & 1 else row_id
-
-
 def bounds_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
     """Bounds of an etcd range.
 
@@ -644,25 +659,3 @@ def bounds_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
     if range_end == b"\0":
         return key, None
     return key, range_end or key + b"\0"
-
-
-def _origin_of(row: bytes, key_bytes: int, main: int) -> tuple[int, int]:
-    """(create revision, version) of an encoded KeyValue that was written at revision ``main``.
-
-    At a start this is asked once per key. Its fields stand in order, as we write them; nearly all
-    keys of a large store were written once.
-    """
-    at = 2 + key_bytes
-    if key_bytes >= 128 or row[at] != 0x10:
-        return origin_of(row)
-    created, shift = 0, 0
-    while True:
-        at += 1
-        byte = row[at]
-        created |= (byte & 127) << shift
-        if byte < 128:
-            break
-        shift += 7
-    if created == main:
-        return main, 1
-    return origin_of(row)

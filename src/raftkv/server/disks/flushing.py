@@ -137,6 +137,7 @@ class Flushing:
         machine = self._machine
         if self._former is not None and self._former.dissolve(limits.KEYS_FREED):
             self._former = None
+        holds_more = machine.kv.release_slice()
         is_clean = not (self._garbage or machine.kv.has_garbage)
         now = self._loop.time()
         wait_s = COMMIT_V2_EVERY_S if self._has_only_v2 else COMMIT_EVERY_S
@@ -157,7 +158,7 @@ class Flushing:
         ):
             self.flush(commit=commit, deleted=deleted)
             self._files.thread.let_catch_up()
-        self._is_idle = is_clean and not self._is_open and not machine.has_unflushed
+        self._is_idle = is_clean and not (self._is_open or machine.has_unflushed or holds_more)
 
     @property
     def _has_only_v2(self) -> bool:

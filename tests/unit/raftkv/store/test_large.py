@@ -65,6 +65,9 @@ class Pair:
         rows.rows.update((change.row_id, change.row) for change in changes)
         store.forget_flushed([change.row_id for change in changes])
 
+    def release(self) -> None:
+        self.chance.choice(self.stores).release_slice()
+
     def commit_early(self) -> None:
         """The view shows rows of which the store has not heard that they are committed."""
         for store, rows in zip(self.stores, self.rows, strict=True):
@@ -128,31 +131,38 @@ class Pair:
             ]
 
         assert seen_by(self.large) == seen_by(self.usual)
-        if not self.usual.has_garbage and not self.large.has_garbage:
+        if not any(store.has_garbage or store._committed for store in self.stores):
             below = chance.choice((ROW_END, row_id or 1))
             bound = None if end in (b"", b"\0") else end
             one, other = (list(store.versions_from(key, below, bound)) for store in self.stores)
             assert one == other
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", [444, *range(60)])
 def test_answers_are_those_of_an_index_in_memory(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chance = random.Random(seed)
     monkeypatch.setattr(limits, "KEYS_COUNTED", chance.choice((1, 5, 2048)))
     monkeypatch.setattr(limits, "FORGET_SLICE_BYTES", chance.choice((1, 100, 1 << 20)))
+    monkeypatch.setattr(limits, "RELEASED_ROWS", chance.choice((1, 2, 5000)))
+    monkeypatch.setattr(limits, "BLOCK_KEYS", chance.choice((1, 2, 512)))
+    monkeypatch.setattr(limits, "CHANGES_PER_REVISION", chance.choice((2, 3, 1 << 20)))
     pair = Pair(chance)
     steps = [pair.put] * 5 + [pair.delete, pair.flush, pair.compact, pair.repeat, pair.reopen]
-    steps += [pair.commit_early]
+    steps += [pair.commit_early, pair.release]
     steps += [pair.forget] * 4
     for _ in range(150):
         chance.choice(steps)()
         pair.compare()
     while pair.usual.has_garbage or pair.large.has_garbage:
         pair.forget()
+    while pair.usual.release_slice() or pair.large.release_slice():
+        pair.compare()
     assert list(pair.large.rows_from(0)) == list(pair.usual.rows_from(0))
     pair.flush(1)
+    while pair.large.release_slice():
+        pair.compare()
     assert isinstance(pair.large, LargeStore)
     left = {key_of(row) for row in pair.rows[1].rows.values()}
     assert pair.large._unordered <= left, "what is deleted takes no memory"

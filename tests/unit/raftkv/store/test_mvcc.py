@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from etcdwire.errors import RequestError
 from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
 from etcdwire.protobuf import decode
+from raftkv.store import limits
 from raftkv.store.key_order import KeyOrder
 from raftkv.store.mvcc import KeyValueStore, main_revision
 from raftkv.store.ranges import answer_range
@@ -145,6 +146,23 @@ def test_key_order_equals_a_sorted_set(steps: list[tuple[bool, int]]) -> None:
     assert list(order.scan(b"001000", b"003000")) == sorted(
         k for k in model if b"001000" <= k < b"003000"
     )
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_many_keys_are_sorted_in_at_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    chance = random.Random(seed)
+    monkeypatch.setattr(limits, "BLOCK_KEYS", chance.choice((1, 2, 5)))
+    order, model = KeyOrder(), set[bytes]()
+    for _ in range(40):
+        low = chance.randrange(300)
+        new = {b"%03d" % (low + chance.randrange(40)) for _ in range(chance.randrange(20))} - model
+        order.add_all(chance.sample(sorted(new), len(new)))
+        model |= new
+        for key in chance.sample(sorted(model), chance.randint(0, len(model))):
+            order.remove(key)
+            model.remove(key)
+        start = b"%03d" % chance.randrange(340)
+        assert list(order.scan(start, None)) == sorted(key for key in model if key >= start)
 
 
 def test_key_order_over_many_blocks() -> None:

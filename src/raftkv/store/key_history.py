@@ -1,0 +1,60 @@
+"""A key's history in an index in memory: one flat list, since millions of them must fit.
+
+    [create_revision, version, row id, row id, ...]        row ids ascending, newest last
+
+``create_revision`` and ``version`` describe the newest generation; older generations are distinguished
+by their deletion bit.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+
+from etcdwire.changes.rows import REVISION_SHIFT, origin_of
+
+
+def add_change(history: list[int], row_id: int) -> None:
+    """Add a change to a key's history, keeping generation data of its newest generation."""
+    if row_id & 1:
+        history.append(row_id)
+        return
+    if history[-1] & 1:
+        history[0] = row_id >> REVISION_SHIFT
+        history[1] = 1
+    else:
+        history[1] += 1
+    history.append(row_id)
+
+
+def visible_at(history: list[int], revision: int) -> int:
+    """The row id of a key at a revision (0: now), 0 when it does not exist then."""
+    if revision <= 0:
+        row_id = history[-1]
+    else:
+        at = bisect_right(history, (revision + 1 << REVISION_SHIFT) - 1, 2)
+        if at == 2:
+            return 0
+        row_id = history[at - 1]
+    return 0 if row_id & 1 else row_id
+
+
+def read_origin(row: bytes, key_bytes: int, main: int) -> tuple[int, int]:
+    """(create revision, version) of an encoded KeyValue that was written at revision ``main``.
+
+    At a start this is asked once per key. Its fields stand in order, as we write them; nearly all
+    keys of a large store were written once.
+    """
+    at = 2 + key_bytes
+    if key_bytes >= 128 or row[at] != 0x10:
+        return origin_of(row)
+    created, shift = 0, 0
+    while True:
+        at += 1
+        byte = row[at]
+        created |= (byte & 127) << shift
+        if byte < 128:
+            break
+        shift += 7
+    if created == main:
+        return main, 1
+    return origin_of(row)
