@@ -44,10 +44,14 @@ class Load:
     def _put(self, number: int) -> None:
         key, value = b"load/%d" % number, os.urandom(256)
         with Client([self._endpoint], timeout_s=30) as client:
+            began = time.monotonic()
             while not self._is_over:
-                began = time.monotonic()
-                client.put(key, value)
-                self.longest_s = max(self.longest_s, time.monotonic() - began)
+                try:
+                    client.put(key, value)
+                except KvClientError:
+                    continue  # the put lasts until one succeeds
+                now = time.monotonic()
+                self.longest_s, began = max(self.longest_s, now - began), now
                 self.count += 1
 
     def rate_until(
