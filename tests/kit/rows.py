@@ -70,6 +70,13 @@ class DictIndex:
             for row_id in self.versions_of(key, below if key == start else 1 << 63):
                 yield key, row_id
 
+    def count(
+        self, start: bytes, end: bytes | None, until: int, rows_max: int
+    ) -> tuple[int, bytes | None]:
+        keys = [key for key, _ in self.versions(start, end, 1 << 63)]
+        rest = keys[rows_max - 1] + b"\0" if len(keys) >= rows_max else None
+        return sum(not row_id & 1 for _, row_id in self.scan(start, rest or end, until)), rest
+
     def count_at_most(self, start: bytes, end: bytes | None, enough: int) -> int:
         return min(enough, sum(1 for _ in self.versions(start, end, 1 << 63)))
 

@@ -235,6 +235,26 @@ class IndexView:
         for found in self._view.scan_keys(Table.INDEX, floor, name + b"\xff" * 9):
             yield _ALL - int.from_bytes(found[-8:], "big")
 
+    def count(
+        self, start: bytes, end: bytes | None, until: int, rows_max: int
+    ) -> tuple[int, bytes | None]:
+        """(keys of ``scan`` that exist, as far as so many rows reach; where the rest begins if any).
+
+        Several times as fast as ``scan``: an answer with a limit says how many keys the whole range has.
+        """
+        stop = _END if end is None else _floor(end)
+        found = self._view.scan_keys(Table.INDEX, _floor(start)[:_ENTRY_BYTES_MAX], stop)
+        entries = list(islice(found, rows_max))
+        suffix = (_ALL - until).to_bytes(8, "big")
+        are_puts = {one[:-8]: one[-1] & 1 for one in reversed(entries) if one[-8:] >= suffix}
+        if len(entries) < rows_max:
+            return sum(are_puts.values()), None
+        name = entries[-1][:-8]  # perhaps the row that counts of this key is not among them
+        key = name[1:-2].replace(b"\0\1", b"\0")
+        row_id = self.newest(key, until)
+        are_puts[name] = bool(row_id and not row_id & 1)
+        return sum(are_puts.values()), key + b"\0"
+
     def count_at_most(self, start: bytes, end: bytes | None, enough: int) -> int:
         """No range has more keys than this, unless it is ``enough``: then nobody counted on."""
         stop = _END if end is None else _floor(end)

@@ -19,6 +19,8 @@ from raftkv.store.mvcc import ROW_END, SUB_BITS, KeyValueStore, Origin, bounds_o
 
 _NOW: Final = ROW_END - 1
 _UNKNOWN: Final = 1 << 62
+_LISTED_STEPS: Final = 8
+"""To look one key up in the index takes as long as to count so many."""
 _SHIFT: Final = SUB_BITS + 1
 
 
@@ -42,6 +44,11 @@ class KeyIndex(Protocol):
 
     def versions_of(self, key: bytes, below: int) -> Iterator[int]:
         """The rows of one key below a row id, the newest first."""
+
+    def count(
+        self, start: bytes, end: bytes | None, until: int, rows_max: int
+    ) -> tuple[int, bytes | None]:
+        """(keys of ``scan`` that exist, as far as so many rows reach; where the rest begins if any)."""
 
     def count_at_most(self, start: bytes, end: bytes | None, enough: int) -> int:
         """A range has no more keys than this, unless it is ``enough``."""
@@ -284,6 +291,20 @@ class LargeStore(KeyValueStore):
         found = self._scan(*bounds_of(first, range_end), _last_of(revision))
         for key, row_id in islice(found, keys_max):
             yield key, 0 if row_id & 1 else row_id
+
+    def count_from(
+        self, first: bytes, range_end: bytes, revision: int, steps_max: int
+    ) -> tuple[int, bytes | None]:
+        until, end = _last_of(revision), bounds_of(first, range_end)[1]
+        listed = list(islice(self._order.scan(first, end), steps_max // _LISTED_STEPS + 1))
+        rest = listed[-1] + b"\0" if len(listed) > steps_max // _LISTED_STEPS else None
+        count, sooner = self._flushed.count(first, rest or end, until, steps_max)
+        for key in listed:
+            if sooner is not None and key >= sooner:
+                break
+            counted = 0 if key in self._unordered else self._flushed.newest(key, until)
+            count += bool(self._live(key, until)) - bool(counted and not counted & 1)
+        return count, sooner or rest
 
     def versions_from(
         self, key: bytes, below: int, end: bytes | None

@@ -512,6 +512,15 @@ class KeyValueStore:
         for key in islice(self._order.scan(*bounds_of(first, range_end)), keys_max):
             yield key, visible_at(index[key], revision)
 
+    def count_from(
+        self, first: bytes, range_end: bytes, revision: int, steps_max: int
+    ) -> tuple[int, bytes | None]:
+        """(keys that exist at a revision in the beginning of a range, where the rest begins if any)."""
+        index = self._index
+        keys = list(islice(self._order.scan(*bounds_of(first, range_end)), steps_max))
+        count = sum(1 for key in keys if visible_at(index[key], revision))
+        return count, keys[-1] + b"\0" if len(keys) == steps_max else None
+
     def versions_from(
         self, key: bytes, below: int, end: bytes | None
     ) -> Iterator[tuple[bytes, int, bool]]:

@@ -132,13 +132,24 @@ class _PlainWalk(RangeWalk):
     """All keys, in their order."""
 
     __slots__ = ()
+    _COUNTED = 4
+    """Keys that are counted in the time in which one is taken."""
 
     def measure(self, keys_max: int, bytes_max: int) -> bool:
-        return self._visit(keys_max, bytes_max)
+        request = self._request
+        if not request.count_only and not 0 < request.limit <= len(self._row_ids):
+            return self._visit(keys_max, bytes_max)
+        assert self._cursor is not None
+        steps_max = keys_max * self._COUNTED
+        count, self._cursor = self.store.count_from(
+            self._cursor, self._end, self.revision, steps_max
+        )
+        self.count += count
+        if not request.count_only:
+            self._matched += count
+        return self._cursor is None
 
     def _take(self, row_id: int) -> int:
-        if self._request.count_only:
-            return 0
         self._matched += 1
         if 0 < self._request.limit <= len(self._row_ids):
             return 0

@@ -92,6 +92,9 @@ def test_answers_are_those_of_all_rows(seed: int, tmp_path: Path, monkeypatch) -
         assert list(index.versions_of(key, until)) == list(model.versions_of(key, until))
         for end in ENDS:
             assert list(index.scan(key, end, until)) == list(model.scan(key, end, until))
+            for rows_max in (1, 3, 20, 1000):
+                counted = index.count(key, end, until, rows_max)
+                assert counted == model.count(key, end, until, rows_max)
             found = list(index.versions(key, end, until))
             assert found == list(model.versions(key, end, until))
             keys = len(list(model.scan(key, end, END - 1)))

@@ -118,6 +118,11 @@ class Pair:
                 one for one in store.visible_from(key, end or b"\0", revision, 100) if one[1]
             ]
             assert store.keys_at_most(key, end) >= len(found)
+            count, rest, steps_max = 0, key, chance.choice((1, 2, 9, 100))
+            while end and rest is not None:
+                more, rest = store.count_from(rest, end, revision, steps_max)
+                count += more
+            assert not end or count == len(found)
             return [
                 found,
                 store.rows(found),
