@@ -86,7 +86,7 @@ class Call(Protocol):
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """Call this when the caller gives up; None when it no longer matters.
 
-        Only for calls that wait for others: the rest is answered all the same.
+        Only for calls that wait for others or take long: the rest is answered all the same.
         """
 
     def begin(self, length: int) -> BodyWriter | None:
@@ -181,6 +181,32 @@ class WriteWaiter:
     def rejected(self, rejection: Rejected) -> None:
         """Answer that there is no result."""
         self._call.fail(error_of(rejection))
+
+
+class LongCall:
+    """A call whose answer takes many steps: these end when the caller gives up.
+
+    Else a client that asks again after each time limit would leave ever more work behind.
+    """
+
+    __slots__ = ("_call", "is_open")
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self.is_open = True
+        call.on_close(self._give_up)
+
+    def _give_up(self) -> None:
+        self.is_open = False
+
+    def end(self) -> Call:
+        """The steps are over; returns the call, to be answered."""
+        self._call.on_close(None)
+        return self._call
+
+    def fail(self, error: ApiError) -> None:
+        """End with an error."""
+        self.end().fail(error)
 
 
 class ReadWaiter:

@@ -8,6 +8,7 @@ its messages, merged, are the answer of a Range.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final, Protocol
 
 from etcdwire.data_classes import changeable
@@ -17,7 +18,7 @@ from etcdwire.messages import RangeRequest, SortOrder
 from etcdwire.protobuf import DecodeError, decode_request
 from raftkv.api import limits
 from raftkv.api.access import Caller, Level, admit
-from raftkv.api.calls import Call, ReadWaiter
+from raftkv.api.calls import Call, LongCall, ReadWaiter
 from raftkv.api.host import Host
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.auth import policy
@@ -39,24 +40,28 @@ def is_large(host: Host, request: RangeRequest) -> bool:
 class _Steps:
     """What both forms do: walk, with the loop free in between."""
 
-    def __init__(
-        self, host: Host, client: int, request: RangeRequest, fail: Callable[[ApiError], None]
-    ) -> None:
+    def __init__(self, host: Host, client: int, request: RangeRequest) -> None:
         self._host = host
         self.client = client
-        self._fail = fail
         self.walk = walk(host.machine.kv, request)
         self.term = host.term
 
-    def measure(self, then: Callable[[], None]) -> None:
+    def measure(
+        self,
+        call: LongCall | OutStream,
+        fail: Callable[[ApiError], None],
+        then: Callable[[], None],
+    ) -> None:
         """Measure everything, then go on."""
-        if self.is_lost:
+        if not call.is_open:
             self.close()
-            self._fail(TIMEOUT)
+        elif self.is_lost:
+            self.close()
+            fail(TIMEOUT)
         elif self.walk.measure(limits.KEYS_PER_STEP, limits.BYTES_PER_STEP):
             then()
         else:
-            self._host.turns.add(self.client, lambda: self.measure(then))
+            self._host.turns.add(self.client, lambda: self.measure(call, fail, then))
 
     def send(
         self,
@@ -136,12 +141,13 @@ class Sink(Protocol):
 
 def answer(host: Host, client: int, call: Call, request: RangeRequest) -> None:
     """Answer a plain Range as one message."""
-    steps = _Steps(host, client, request, call.fail)
+    steps = _Steps(host, client, request)
+    waiting = LongCall(call)
     head = host.headers.encode(host.machine.kv.revision, steps.term)
 
     def measured() -> None:
         walk = steps.walk
-        writer = call.begin(len(head) + walk.size_bytes + len(walk.tail))
+        writer = waiting.end().begin(len(head) + walk.size_bytes + len(walk.tail))
         if writer is None:  # permissions changed meanwhile: the call is repeated
             steps.close()
             return
@@ -153,7 +159,7 @@ def answer(host: Host, client: int, call: Call, request: RangeRequest) -> None:
 
         steps.send(writer, writer.send, finish, writer.abort)
 
-    steps.measure(measured)
+    steps.measure(waiting, waiting.fail, measured)
 
 
 def _check_streamed(request: RangeRequest) -> None:
@@ -228,7 +234,7 @@ class RangeStream:
     def _begin(self, request: RangeRequest) -> None:
         host, stream = self._host, self._stream
         try:
-            steps = _Steps(host, self._client, request, stream.finish)
+            steps = _Steps(host, self._client, request)
         except ApiError as error:
             stream.finish(error)
             return
@@ -246,4 +252,5 @@ class RangeStream:
             stream.send(encode_field(b"\x0a", b"".join((head, *held, steps.walk.tail))))
             stream.finish()
 
-        steps.measure(lambda: steps.send(stream, send, finish, lambda: stream.finish(TIMEOUT)))
+        abort = partial(stream.finish, TIMEOUT)
+        steps.measure(stream, stream.finish, lambda: steps.send(stream, send, finish, abort))

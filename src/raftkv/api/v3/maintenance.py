@@ -10,7 +10,7 @@ from etcdwire import errors
 from etcdwire import messages as m
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode_request, encode
-from raftkv.api.calls import AlteredCall, Call, confirm_rights, note_done, propose, read
+from raftkv.api.calls import AlteredCall, Call, LongCall, confirm_rights, note_done, propose, read
 from raftkv.api.host import Host, error_of
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION, STORAGE_VERSION
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
@@ -118,18 +118,21 @@ def hash_kv(host: Host, call: Call, data: bytes) -> None:
     request = decode_request(m.HashKVRequest, data)
     store = host.machine.kv
     store.check_revision(request.revision)
-    _hash_slice(host, call, data, KeyValueHash(store, request.revision))
+    work = KeyValueHash(store, request.revision)
+    _hash_slice(host, LongCall(call), data, work)
 
 
-def _hash_slice(host: Host, call: Call, data: bytes, work: KeyValueHash) -> None:
+def _hash_slice(host: Host, call: LongCall, data: bytes, work: KeyValueHash) -> None:
+    if not call.is_open:
+        return
     try:
         if not work.is_of(host.machine.kv):  # a snapshot took its place
-            hash_kv(host, call, data)
+            hash_kv(host, call.end(), data)
         elif work.step():
             header = _header(host)
             # etcd says -1 before the first compaction
             compacted = work.compact_revision or -1
-            call.ok(encode(m.HashKVResponse(header, work.value, compacted, work.revision)))
+            call.end().ok(encode(m.HashKVResponse(header, work.value, compacted, work.revision)))
         else:
             host.call_later(0, partial(_hash_slice, host, call, data, work))
     except errors.ApiError as error:

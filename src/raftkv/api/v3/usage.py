@@ -15,7 +15,7 @@ from etcdwire.own_services.usage import REQUESTS_PATH, RequestsRequest, UsageReq
 from etcdwire.protobuf import decode_request, encode
 from raftkv.api.audit.calls import is_logged
 from raftkv.api.audit.lines import AuditedRequest, EndedPut, request_of_put
-from raftkv.api.calls import Call
+from raftkv.api.calls import Call, LongCall
 from raftkv.api.host import AuditFound, Host
 from raftkv.api.measures.request_counts import RequestCounts
 from raftkv.auth import policy
@@ -23,6 +23,8 @@ from raftkv.store.upkeep.usage import UsageCount
 
 DEPTH_MAX: Final = 100
 SAMPLES_MAX: Final = 1000
+PAGE_S: Final = 1.0
+"""A page ends after so long, well within a client's time limit: its rows may be on a slow disk."""
 COUNTED_S: Final = 60.0
 """So long requests are counted after somebody looked."""
 
@@ -150,32 +152,29 @@ def keys(host: Host, call: Call, data: bytes) -> None:
 class _Counting:
     """One page under way."""
 
-    __slots__ = ("_call", "_count", "_host", "_is_wanted", "_store")
+    __slots__ = ("_call", "_count", "_end_s", "_host", "_store")
 
     def __init__(self, host: Host, call: Call, asked: UsageRequest) -> None:
         self._host = host
-        self._call = call
+        self._call = LongCall(call)
         self._store = host.machine.kv
         self._count = UsageCount(self._store, host.machine.lessor.key_lease, asked)
-        self._is_wanted = True
-        call.on_close(self._give_up)
-
-    def _give_up(self) -> None:
-        self._is_wanted = False
+        self._end_s = time.monotonic() + PAGE_S
 
     def step(self) -> None:
         """Count some rows; the loop is free until the next step."""
         host, store = self._host, self._store
-        if not self._is_wanted:
+        if not self._call.is_open:
             return
         if host.machine.kv is not store.current:  # a snapshot took its place
             self._call.fail(TIMEOUT)
         elif self._count.step():
-            self._call.on_close(None)
             header = m.ResponseHeader(
                 host.cluster_id, host.member_id, host.machine.kv.revision, host.term
             )
             groups = list(self._count.groups.values())
-            self._call.ok(encode(UsageResponse(header, groups, self._count.next_key)))
+            self._call.end().ok(encode(UsageResponse(header, groups, self._count.next_key)))
         else:
+            if time.monotonic() >= self._end_s:
+                self._count.end_page()
             host.call_later(0, self.step)

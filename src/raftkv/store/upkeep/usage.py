@@ -82,6 +82,10 @@ class UsageCount:
         self.next_key = b""
         return True
 
+    def end_page(self) -> None:
+        """Let the key that is being counted be the last one."""
+        self._keys_left = 0
+
     def _group(self, key: bytes) -> UsageGroup:
         name = group_of(key, self._asked.prefix, self._asked.depth)
         group = self.groups.get(name)

@@ -8,7 +8,7 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.errors import ApiError
-from etcdwire.protobuf import decode, encode
+from etcdwire.protobuf import Message, decode, encode
 from raftkv.api import limits
 from raftkv.api.access import Caller
 from raftkv.api.v3 import large_ranges
@@ -216,3 +216,31 @@ def test_who_stops_taking_altogether_loses_the_answer_and_pins_nothing() -> None
         member.run_later()
     assert stream.error is not None
     assert not member.machine.kv._held
+
+
+@pytest.mark.parametrize(
+    ("method", "asked"),
+    [
+        ("Range", m.RangeRequest(b"k", b"l", 1)),
+        ("Range", m.RangeRequest(b"k", b"l", sort_target=m.SortTarget.VALUE)),
+        ("HashKV", m.HashKVRequest()),
+    ],
+)
+def test_work_ends_when_the_caller_gives_up(method: str, asked: Message) -> None:
+    member = filled()
+    answer = member.call(method, asked)
+    assert answer.closed is not None
+    answer.closed()
+    member.run_later()
+    assert not member.later
+    assert not member.machine.kv._held
+    assert (answer.body, answer.error) == (None, None)
+
+
+def test_keys_beyond_the_limit_are_only_counted() -> None:
+    answer, turns = ask(filled(), m.RangeRequest(b"k", b"l", 10))
+    assert answer.body is not None
+    found = decode(m.RangeResponse, answer.body)
+    assert (len(found.kvs), found.count, found.more) == (10, KEYS, True)
+    assert turns <= KEYS // limits.KEYS_PER_STEP // 2
+    assert answer.closed is None, "nothing is kept for a call that is answered"

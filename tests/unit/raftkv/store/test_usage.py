@@ -75,3 +75,18 @@ def test_groups(key, prefix, depth, group) -> None:
 def test_sizes() -> None:
     sizes = [size_text(size) for size in (0, 999, 1000, 1_500_000, 2 * 10**15)]
     assert sizes == ["0 B", "999 B", "1.0 kB", "1.5 MB", "2000.0 TB"]
+
+
+def test_a_page_that_has_to_end_ends_behind_a_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "USAGE_STEP_ROWS", 2)
+    store = KeyValueStore(NoRows())
+    for key in (b"a", b"a", b"a", b"b"):
+        store.begin()
+        store.put(key, b"", 0)
+        store.commit()
+    page = usage.UsageCount(store, {}, UsageRequest())
+    assert not page.step()
+    page.end_page()
+    assert page.step()
+    assert page.next_key == b"b"
+    assert [(group.keys, group.old_rows) for group in page.groups.values()] == [(1, 2)]
