@@ -22,6 +22,11 @@ class Progress:
         """Whether it is time for a line."""
         return time.monotonic() >= self._next_s
 
+    def tell(self, template: str, *numbers: int) -> None:
+        """Print a line if it is time for one."""
+        if self.is_due:
+            self.say(template.format(*numbers))
+
     def say(self, line: str) -> None:
         """Print one."""
         print(line, file=sys.stderr, flush=True)

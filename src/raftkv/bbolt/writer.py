@@ -1,13 +1,14 @@
 """Writing a whole bbolt database in one pass over sorted rows; no page is written twice but metas.
 
 Pages are filled to the brim and follow each other, so the file holds no free page, and a row that
-is larger than a page gets one with an overflow. Memory: the first keys of one level's pages.
+is larger than a page gets one with an overflow. Memory: one page of each level.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 from typing import BinaryIO, Final
 
 from raftkv.bbolt.layout import (
@@ -76,12 +77,11 @@ class _Writer:
     def write_tree(self, rows: Iterable[tuple[bytes, bytes, int]]) -> int:
         """Write one bucket's pages; the id of its root."""
         level = self._write_leaves(rows)
-        while len(level) > 1:
-            level = self._write_branches(level)
-        return level[0][1]
+        while len(first := list(islice(level, 2))) > 1:
+            level = self._write_branches(chain(first, level))
+        return first[0][1]
 
-    def _write_leaves(self, rows: Iterable[tuple[bytes, bytes, int]]) -> list[Child]:
-        children: list[Child] = []
+    def _write_leaves(self, rows: Iterable[tuple[bytes, bytes, int]]) -> Iterator[Child]:
         keys: list[bytes] = []
         values: list[bytes] = []
         flags: list[int] = []
@@ -93,16 +93,13 @@ class _Writer:
             last = key
             size = LEAF_ELEMENT.size + len(key) + len(value)
             if keys and (used + size > _ROOM or len(keys) == COUNT_MAX - 1):
-                children.append((keys[0], self._write_leaf(keys, values, flags)))
+                yield keys[0], self._write_leaf(keys, values, flags)
                 keys, values, flags, used = [], [], [], 0
             keys.append(key)
             values.append(value)
             flags.append(flag)
             used += size
-        if keys or not children:
-            first = keys[0] if keys else b""
-            children.append((first, self._write_leaf(keys, values, flags)))
-        return children
+        yield keys[0] if keys else b"", self._write_leaf(keys, values, flags)
 
     def _write_leaf(self, keys: list[bytes], values: list[bytes], flags: list[int]) -> int:
         count = len(keys)
@@ -116,20 +113,18 @@ class _Writer:
         content = struct.pack(f"<{4 * count}I", *fields) + b"".join(pieces)
         return self.write_page(LEAF, count, content)
 
-    def _write_branches(self, children: list[Child]) -> list[Child]:
-        parents: list[Child] = []
+    def _write_branches(self, children: Iterable[Child]) -> Iterator[Child]:
         batch: list[Child] = []
         used = 0
         for child in children:
             size = BRANCH_ELEMENT.size + len(child[0])
             # A branch of one child would make a tree that never ends: two at least.
             if len(batch) > 1 and (used + size > _ROOM or len(batch) == COUNT_MAX - 1):
-                parents.append((batch[0][0], self._write_branch(batch)))
+                yield batch[0][0], self._write_branch(batch)
                 batch, used = [], 0
             batch.append(child)
             used += size
-        parents.append((batch[0][0], self._write_branch(batch)))
-        return parents
+        yield batch[0][0], self._write_branch(batch)
 
     def _write_branch(self, batch: list[Child]) -> int:
         position = len(batch) * BRANCH_ELEMENT.size

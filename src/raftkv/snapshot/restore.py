@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 from typing import Final, Protocol
@@ -51,6 +51,7 @@ def import_file(
     *,
     bump_revision: int = 0,
     continuation: Continuation | None = None,
+    tell: Callable[[int], None] = lambda _: None,
 ) -> Restored:
     """Fill an empty backend from a snapshot file; not yet committed.
 
@@ -62,6 +63,7 @@ def import_file(
             History up to there then counts as compacted: watches from before end with that
             instead of missing something silently.
         continuation: changes after the snapshot, to be restored as well.
+        tell: hears now and then how many rows are done.
 
     Raises:
         DamagedDatabaseError: no snapshot, a damaged one, or one that cannot be raised by so much;
@@ -76,6 +78,7 @@ def import_file(
             rows = _rows(database, found, continuation)
             while some := list(islice(rows, _SLICE)):
                 environment.append_rows(Table.ROWS, some)
+                tell(found.rows_count)
             _read_meta(database, found)
             _write_sliced(environment, _v2_rows(database))
             _write_sliced(environment, _auth_rows(database))

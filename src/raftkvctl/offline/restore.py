@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -32,8 +32,10 @@ from raftkv.snapshot.replay import Continuation, follow, write_replayed
 from raftkv.snapshot.restore import import_file
 from raftkv.snapshot.source import check_hash, database_bytes
 from raftkv.values import ClusterId, Member, MemberId
+from raftkvctl.offline.live_keys import count_live_keys
 from raftkvctl.offline.static_cluster import parse_static_cluster
 from raftkvctl.options import UsageError
+from raftkvctl.progress import Progress, with_progress
 
 _OWN: Final = frozenset({etcd_form.OWN, etcd_form.OWN_V2, etcd_form.OWN_V2_AUTH})
 
@@ -60,26 +62,27 @@ def inspect(path: Path) -> SnapshotFacts:
         OSError: it cannot be read.
     """
     crc = revision = 0
-    keys: set[bytes] = set()
     version = ""
+
+    def read_changes(database: Database) -> Iterator[tuple[bytes, bool]]:
+        nonlocal crc, revision, version
+        for name in database.bucket_names():
+            crc = crc32c(name, crc)
+            for key, value in with_progress(database.rows(name), "rows read"):
+                crc = crc32c(value, crc32c(key, crc))
+                if name == etcd_form.KEY:
+                    revision = int.from_bytes(key[:8], "big")
+                    yield key_of(value) if value else b"", len(key) <= etcd_form.REVISION_BYTES
+                elif (name, key) == (etcd_form.META, b"storageVersion"):
+                    version = value.decode("utf-8", "backslashreplace")
+
     try:
         size = database_bytes(path)
         with Database(path, size) as database:
-            for name in database.bucket_names():
-                crc = crc32c(name, crc)
-                for key, value in database.rows(name):
-                    crc = crc32c(value, crc32c(key, crc))
-                    if name == etcd_form.KEY:
-                        revision = int.from_bytes(key[:8], "big")
-                        is_deletion = len(key) > etcd_form.REVISION_BYTES
-                        (keys.discard if is_deletion else keys.add)(
-                            key_of(value) if value else b""
-                        )
-                    if (name, key) == (etcd_form.META, b"storageVersion"):
-                        version = value.decode("utf-8", "backslashreplace")
+            keys_count = count_live_keys(read_changes(database))
     except DamagedDatabaseError as error:
         raise UsageError(str(error)) from None
-    return SnapshotFacts(crc, revision, len(keys), size, version)
+    return SnapshotFacts(crc, revision, keys_count, size, version)
 
 
 @frozen
@@ -134,7 +137,10 @@ def restore(
     try:
         if not skip_hash_check:
             check_hash(path)
-        fill = partial(import_file, path, bump_revision=bump_revision, continuation=continuation)
+        tell = partial(Progress().tell, "{:,} rows restored")
+        fill = partial(
+            import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
+        )
         _write(fill, target, cluster_id, mine[0].member_id, members)
     except (DamagedDatabaseError, StorageError, ArchiveError, OSError, KeyboardInterrupt) as error:
         for directory in (
@@ -202,11 +208,11 @@ def _write(
     after a power cut.
     """
     target.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    partial = target.data_dir / UNFINISHED
-    shutil.rmtree(partial, ignore_errors=True)
-    partial.mkdir(mode=0o700)
+    unfinished = target.data_dir / UNFINISHED
+    shutil.rmtree(unfinished, ignore_errors=True)
+    unfinished.mkdir(mode=0o700)
     _sync_names(target)
-    environment = Environment(partial / "store")
+    environment = Environment(unfinished / "store")
     number = schema.encode_number
     index, term, state = founding_state(members)
     try:
@@ -221,10 +227,10 @@ def _write(
             ],
         )
         environment.commit()
-        prepare_index(environment)
+        prepare_index(environment, partial(Progress().tell, "{:,} of {:,} rows indexed"))
     finally:
         environment.close()
-    log_dir = target.wal_dir or partial / "wal"
+    log_dir = target.wal_dir or unfinished / "wal"
     log_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     first = Persist(
         sequence=1,
@@ -235,9 +241,9 @@ def _write(
         reset_to=(index, term),
     )
     create_log(log_dir, Metadata(cluster_id, member_id), first)
-    for directory in (partial / "store", partial):
+    for directory in (unfinished / "store", unfinished):
         sync_directory(directory)
-    partial.rename(target.data_dir / "member")
+    unfinished.rename(target.data_dir / "member")
     _sync_names(target)
 
 
