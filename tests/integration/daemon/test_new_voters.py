@@ -12,6 +12,8 @@ from raftkv.replica.members.levels import WAITING_VOTERS
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
+SLOW_COPIES = ["--snapshot-count=1000", f"--snapshot-rate={1 << 20}"]
+
 
 def nobodys_url() -> str:
     (port,) = free_ports(1)
@@ -96,6 +98,31 @@ def test_a_member_that_never_came_is_dropped(tmp_path: Path) -> None:
         added = client.member_add([nobodys_url()], is_learner=False)
         wait_for(lambda: find(client, added.member_id) is None, 15, "nobody came")
         client.put(b"a", b"x")
+
+
+def make_slow_to_copy(cluster: Cluster, client: Client, size_mib: int) -> None:
+    """A new member needs the state, at ``SLOW_COPIES`` for as many seconds as it has megabytes."""
+    cluster.settle_level()
+    for number in range(size_mib):
+        client.put(b"large%d" % number, bytes(1 << 20))
+
+    def is_trimmed() -> bool:
+        for _ in range(200):
+            client.put(b"a", b"1")
+        return cluster.members[0].read_metric("raftkv_log_start_index") > 0
+
+    wait_for(is_trimmed, 60, "the log lacks its beginning")
+
+
+@pytest.mark.long
+def test_a_new_voter_may_fetch_the_state_for_longer_than_it_may_stay_away(tmp_path: Path) -> None:
+    flags = [*SLOW_COPIES, "--new-voter-timeout=6s"]
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
+        make_slow_to_copy(cluster, client, 8)
+        joiner, _ = invite(cluster, client, is_learner=False)
+        cluster.members.append(joiner)
+        joiner.start()
+        wait_for(lambda: "ready to serve" in joiner.log.read_text(), 30, "it votes")
 
 
 def test_a_new_voter_gets_its_vote_by_itself(tmp_path: Path) -> None:

@@ -168,7 +168,10 @@ class SimulatedMember:
         self._turn_is_due = False
         inputs, self._inbox = self._inbox, []
         replica = self.replica
-        self._carry_out(replica.step_many(inputs, may_defer=True))
+        effects = replica.step_many(inputs, may_defer=True)
+        if self.leads:
+            self.watching.newcomers.on_leaders_step(replica.term, inputs, effects)
+        self._carry_out(effects)
         if replica.has_deferred and self.replica is replica:
             self._carry_out(replica.step_many(()))
 

@@ -20,6 +20,7 @@ from raftkv.raft.messages import AppendReply, Heartbeat, Vote
 from raftkv.raft.outputs import Outputs
 from raftkv.raft.quorum import quorum_count
 from raftkv.raft.roles.leader import Leader
+from raftkv.raft.roles.progress import Progress
 from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
 from raftkv.replica import step
 from raftkv.replica.applying import Applier
@@ -163,6 +164,10 @@ def _ignore_what_is_under_way(_: LeaseClock, lease: Lease) -> bool:
     return lease.remaining_s < lease.granted_s
 
 
+def _forget_answer(*_: object) -> None:
+    pass
+
+
 _REPLACEMENTS: dict[str, list[Replacement]] = {
     "vote-not-persisted": [],
     "term-not-persisted": [],
@@ -190,6 +195,9 @@ _REPLACEMENTS: dict[str, list[Replacement]] = {
     "new-leader-gives-leases-no-time": [(LeaseClock, "start", _start_without_time)],
     "checkpoint-under-way-ignored": [(LeaseClock, "is_noted", _ignore_what_is_under_way)],
     "read-before-own-commit": [(Leader, "has_committed_in_term", property(_always))],  # type: ignore[list-item]
+    "new-voter-dropped-while-it-fetches": [
+        (Progress, "has_answered", property(_never, _forget_answer))
+    ],  # type: ignore[list-item]
 }
 
 

@@ -14,6 +14,7 @@ from tests.simulation.clusters.checkers.election import ElectionChecker
 from tests.simulation.clusters.checkers.lease_safety import LeaseChecker
 from tests.simulation.clusters.checkers.linearizability import LinearizabilityChecker
 from tests.simulation.clusters.checkers.log_matching import LogChecker
+from tests.simulation.clusters.checkers.newcomers import NewcomerChecker
 from tests.simulation.clusters.disk import BackendState
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ class Watching:
         self.linearizability = LinearizabilityChecker()
         self.durability = DurabilityChecker()
         self.leases = LeaseChecker()
+        self.newcomers = NewcomerChecker()
         self.on_send_snapshot: Callable[[SimulatedMember, SendSnapshot], None] = _refuse
         self._snapshots: dict[int, BackendState] = {}
         self._commits: dict[int, int] = {}

@@ -224,6 +224,7 @@ class Leader:
     def _receive_heartbeat_reply(
         self, sender: MemberId, progress: Progress, message: HeartbeatReply
     ) -> None:
+        progress.has_answered = True
         progress.is_probe_sent = False
         if progress.state is ProgressState.REPLICATE:
             if progress.inflights.is_full:

@@ -37,6 +37,7 @@ class Progress:
     """One follower, as the leader sees it."""
 
     __slots__ = (
+        "has_answered",
         "hold_index",
         "inflights",
         "is_active",
@@ -60,6 +61,8 @@ class Progress:
         """Heard from since the last quorum check."""
         self.was_active = False
         """Heard from between the last two quorum checks."""
+        self.has_answered = False
+        """Answered a heartbeat of this leader; its match may be 0 for as long as the state travels."""
         self.is_probe_sent = False
         """PROBE only: wait for an answer before sending again."""
         self.snapshot_index = 0

@@ -53,7 +53,7 @@ class Newcomers:
             return None
         if keeps_up(progress, role.last_index):
             return MembershipChangeKind.PROMOTE
-        if progress.match:
+        if progress.match or progress.has_answered:
             return None
         if tick - since >= self._patience_ticks:  # under this leader it never came
             return MembershipChangeKind.REMOVE
