@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftkv.api.measures.figures import Figures
+from raftkv.member_ids import parse_peer_urls
 from raftkv.server.peers.links import MAGIC, PeerLink
 from raftkv.values import MemberId, Membership
 
@@ -100,3 +101,39 @@ async def find_after_break() -> list[str]:
 
 def test_a_peer_is_looked_for_first_where_it_answered_last() -> None:
     assert asyncio.run(find_after_break()) == ["first", "first"]
+
+
+class EncodingLoop(asyncio.SelectorEventLoop):
+    """Encodes a host as every event loop does before it asks a resolver; loopback needs none."""
+
+    async def getaddrinfo(self, host: Any, *_: Any, **__: Any) -> Any:
+        host.encode("idna")
+        raise AssertionError(f"{host} would be looked up")
+
+
+async def connect_beside_typo() -> None:
+    """Connect to a peer whose first address has a dot too many."""
+    accepted, ended = asyncio.Event(), asyncio.Event()
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b'{"ok": true, "level": 2}\n')
+        await reader.read()
+        writer.close()
+        await writer.wait_closed()
+        ended.set()
+
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
+        urls = parse_peer_urls([f"http://127.0.0..1:{port}", f"http://127.0.0.1:{port}"])
+        loop = asyncio.get_running_loop()
+        link = PeerLink(host_with(accepted.set), MemberId(2), urls, None, loop)
+        try:
+            await asyncio.wait_for(accepted.wait(), 10)
+        finally:
+            link.close()
+        await ended.wait()
+
+
+def test_a_mistyped_address_does_not_end_the_attempts() -> None:
+    with contextlib.closing(EncodingLoop()) as loop:
+        loop.run_until_complete(connect_beside_typo())

@@ -189,7 +189,8 @@ class PeerLink(asyncio.Protocol):
                 ),
                 CONNECT_TIMEOUT_S,
             )
-        except (OSError, ssl.SSLError, asyncio.TimeoutError) as error:
+        except (OSError, ValueError, asyncio.TimeoutError) as error:
+            # ValueError: no resolver is asked for a name such as 10.0.0..2.
             self._say(f"cannot reach peer {self._member_id:x} at {url.geturl()}: {error}")
             if self._is_broken and is_refusal(error):
                 self._host.peer_refuses(self._member_id)
