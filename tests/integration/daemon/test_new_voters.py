@@ -125,6 +125,21 @@ def test_a_new_voter_may_fetch_the_state_for_longer_than_it_may_stay_away(tmp_pa
         wait_for(lambda: "ready to serve" in joiner.log.read_text(), 30, "it votes")
 
 
+def test_who_is_removed_while_it_fetches_the_state_stops(tmp_path: Path) -> None:
+    """No entry tells it, and its connection to the leader stands."""
+    with Cluster("raftkv", tmp_path, flags=SLOW_COPIES) as cluster, cluster.client() as client:
+        make_slow_to_copy(cluster, client, 8)
+        joiner, member_id = invite(cluster, client, is_learner=False)
+        cluster.members.append(joiner)
+        joiner.start()
+        wait_for(lambda: "sending snapshot" in cluster.members[0].log.read_text(), 20, "it begins")
+        client.member_remove(member_id)
+        assert joiner.process is not None
+        assert joiner.process.wait(timeout=20) == 0
+        joiner.process = None
+        assert "this member was removed" in joiner.log.read_text()
+
+
 def test_a_new_voter_gets_its_vote_by_itself(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
         for number in range(200):

@@ -46,6 +46,8 @@ CONNECT_TIMEOUT_S: Final = 3.0
 UNSENT_BYTES_MAX: Final = 64 << 20
 """Beyond it messages to a peer that does not read are dropped: Raft sends them again."""
 _LOG: Final = logging.getLogger("raftkv.peers")
+Close = Callable[[], None]
+"""Ends an accepted connection."""
 
 
 class PeerHost(Protocol):
@@ -80,10 +82,10 @@ class PeerHost(Protocol):
     def peer_refuses(self, member_id: MemberId) -> None:
         """The connection to this peer broke, and its address refuses connections."""
 
-    def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...]) -> None:
+    def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...], close: Close) -> None:
         """A peer connected for its messages; ``urls`` is where it says that it can be reached."""
 
-    def incoming_closed(self, member_id: MemberId) -> None:
+    def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""
 
     def removed_by(self, member_id: MemberId) -> None:
@@ -453,7 +455,7 @@ class PeerConnection(asyncio.Protocol):
         """Forget what was under way."""
         self._group.open.discard(self)
         if self._reader is not None:
-            self._host.incoming_closed(self._sender)
+            self._host.incoming_closed(self._sender, self._close)
         if self._plain is not None:
             self._plain.connection_lost(exc)
         if self._incoming is not None:
@@ -538,7 +540,7 @@ class PeerConnection(asyncio.Protocol):
         self._buffer = b""
         if self._incoming is None:
             self._reader = FrameReader()
-            self._host.incoming_opened(self._sender, _read_urls(introduction))
+            self._host.incoming_opened(self._sender, _read_urls(introduction), self._close)
         if rest:
             self.data_received(rest)
 

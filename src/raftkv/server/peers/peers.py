@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final, Protocol
@@ -27,7 +27,7 @@ from raftkv.replica.members.levels import LEADER_TIMES
 from raftkv.replica.views import ReplicaViews
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.peers.kept_log import KeptLog
-from raftkv.server.peers.links import Incoming, PeerLink, send_all
+from raftkv.server.peers.links import Close, Incoming, PeerLink, send_all
 from raftkv.server.peers.snapshot_traffic import SnapshotTraffic
 from raftkv.server.settings.config import Config
 from raftkv.values import ClusterId, Index, Member, MemberId, Membership, Term
@@ -96,7 +96,7 @@ class Peers:
         self._far: set[MemberId] = set()
         """Where callers say that they can be reached."""
         self._links: dict[MemberId, PeerLink] = {}
-        self._incoming: Counter[MemberId] = Counter()
+        self._incoming: defaultdict[MemberId, list[Close]] = defaultdict(list)
         """Open connections by which peers send their messages."""
         self.snapshots = SnapshotTraffic(self, store, owner.config.snapshot_bytes_per_s)
         self.kept_log = KeptLog(owner.config.wal_dir, self.feed)
@@ -132,10 +132,15 @@ class Peers:
             wanted[member_id] = known + tuple(url for url in told if url not in known)
         wanted.pop(self.member_id, None)
         owner = self._owner
+        farewell_s = 2 * owner.config.election_ms / 1000
         for member_id in [i for i in self._links if i not in wanted]:
             link = self._links.pop(member_id)
             # A removed member learns of its removal from the last messages first.
-            owner.loop.call_later(2 * owner.config.election_ms / 1000, link.close)
+            owner.loop.call_later(farewell_s, link.close)
+        for member_id in filter(self.is_removed, self._incoming):
+            # One that lags never applies its removal: it is told when it connects again.
+            for close in self._incoming[member_id]:
+                owner.loop.call_later(farewell_s, close)
         for member_id, urls in wanted.items():
             link_now = self._links.get(member_id)
             if link_now is not None:
@@ -273,9 +278,9 @@ class Peers:
         if not self._incoming[member_id]:
             self.feed(Gone(member_id))
 
-    def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...]) -> None:
+    def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...], close: Close) -> None:
         """A peer connected for its messages."""
-        self._incoming[member_id] += 1
+        self._incoming[member_id].append(close)
         strangers = self._told.keys() - self.membership.members.keys()
         is_welcome = member_id in self.membership.members or len(strangers) < STRANGERS_MAX
         if urls and is_welcome and self._told.get(member_id) != urls:
@@ -285,14 +290,13 @@ class Peers:
         if link is not None:
             link.connect_now()
 
-    def incoming_closed(self, member_id: MemberId) -> None:
+    def incoming_closed(self, member_id: MemberId, close: Close) -> None:
         """Such a connection ended."""
-        self._incoming[member_id] -= 1
+        self._incoming[member_id].remove(close)
 
     def removed_by(self, member_id: MemberId) -> None:
         """A peer answered that this member was removed."""
-        if self.membership.members:
-            self._owner.stop(f"peer {member_id:x} says that this member was removed", 0)
+        self._owner.stop(f"peer {member_id:x} says that this member was removed", 0)
 
     def open_incoming(self, sender: MemberId, named: dict[str, Any]) -> Incoming:
         """A peer sends a snapshot."""
