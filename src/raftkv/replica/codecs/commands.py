@@ -168,6 +168,8 @@ def time_of(data: bytes) -> int:
     """When a v2 write with a TTL was asked for, in milliseconds; 0 for all other commands."""
     if data[0] == CommandKind.V2_CHECKED:
         data = decode_v2_checked(data)[1]
+    elif data[0] == CommandKind.AS_USER:
+        data = decode_as_user(data)[2]
     if data[0] != CommandKind.V2:
         return 0
     _, _, _, _, expires_ms, now_ms, *_ = _V2.unpack_from(data)
