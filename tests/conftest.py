@@ -3,15 +3,18 @@
 A failure is shown when it happens: a run that is ended from outside has told why by then.
 """
 
+import gc
 import os
 import shutil
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from localjuju.machines.nspawn import missing_prerequisites
+from tests.kit.held_mutexes import holds_robust_mutex
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -22,6 +25,16 @@ SHOWN_LINES = 30
 """Of a failure, at once: its end, where the exception stands."""
 
 OWN_JUJU = Path(sys.executable).with_name("juju")
+
+
+@pytest.fixture(autouse=True)
+def _no_open_write() -> Iterator[None]:
+    """Blame the test that leaves one, before a later one dies of it."""
+    was_held = holds_robust_mutex()
+    yield
+    if holds_robust_mutex() and not was_held:
+        gc.collect()  # in this thread that does no harm
+        pytest.fail("a write transaction of LMDB was left open: close its environment")
 
 
 def _machines_problem() -> str:

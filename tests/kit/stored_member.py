@@ -185,6 +185,8 @@ class StoredMember:
         self.files.thread.close_twin()
         self.files.view.view.close()
         self.files._environment.close()
+        for drop in self.files._obsolete:  # former files may have a write of this thread open
+            drop()
         os.close(self.files.thread._wake_fd)
         os.close(self._notify_fd)
 
