@@ -10,6 +10,7 @@ from raftkv.api.host import Host, error_of
 from raftkv.auth.rights import Rights
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
+from raftkv.replica.state.standby import find_read_refusal
 
 
 class Identity:
@@ -146,6 +147,14 @@ def demand_keys(host: Host) -> None:
     """
     if host.machine.kv.refusal is not None:
         raise host.explain_full()
+
+
+def find_stale_refusal(host: Host) -> ApiError | None:
+    """Why no read round makes this cluster's keys the latest: they are yet to come, or another cluster
+    took over. Whoever shows keys behind a read round asks this first.
+    """
+    machine = host.machine
+    return machine.kv.refusal or find_read_refusal(machine.standby)
 
 
 def note_done(call: Call) -> None:

@@ -18,7 +18,7 @@ from etcdwire.messages import RangeRequest, SortOrder
 from etcdwire.protobuf import DecodeError, decode_request
 from raftkv.api import limits
 from raftkv.api.access import Caller, Level, admit
-from raftkv.api.calls import Call, LongCall, ReadWaiter
+from raftkv.api.calls import Call, LongCall, ReadWaiter, find_stale_refusal
 from raftkv.api.host import Host
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.auth import policy
@@ -233,6 +233,10 @@ class RangeStream:
 
     def _begin(self, request: RangeRequest) -> None:
         host, stream = self._host, self._stream
+        refusal = None if request.serializable else find_stale_refusal(host)
+        if refusal is not None:
+            stream.finish(refusal)
+            return
         try:
             steps = _Steps(host, self._client, request)
         except ApiError as error:

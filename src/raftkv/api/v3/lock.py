@@ -18,7 +18,7 @@ from etcdwire.errors import PERMISSION_DENIED, USER_EMPTY, ApiError, Code, Reque
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import decode, decode_request, encode
 from raftkv.api.access import Caller, identify
-from raftkv.api.calls import BodyWriter, Call, GatheredBody, Identity, read
+from raftkv.api.calls import BodyWriter, Call, GatheredBody, Identity, find_stale_refusal, read
 from raftkv.api.host import Host, error_of
 from raftkv.api.v3 import kv as v3_kv
 from raftkv.api.v3 import lease as v3_lease
@@ -196,6 +196,10 @@ class _Candidacy:
     def _confirmed(self) -> None:
         if not self._watchers:
             return
+        refusal = find_stale_refusal(self._host)
+        if refusal is not None:
+            self._fail(refusal)
+            return
         try:
             identity = self._identify()
             if identity is not None and not identity.rights.may_read(
@@ -366,9 +370,9 @@ def leader(host: Host, call: Call, data: bytes) -> None:
         raise PERMISSION_DENIED.copy()
 
     def answer(call: Call) -> None:
-        found = _first(host, prefix)
-        if host.machine.kv.refusal is not None:
-            call.fail(host.machine.kv.refusal)
+        found, refusal = _first(host, prefix), find_stale_refusal(host)
+        if refusal is not None:
+            call.fail(refusal)
         elif found is None:
             call.fail(_NO_LEADER)
         else:
@@ -398,8 +402,9 @@ class Observation:
         if not self._stream.is_open:
             return
         host = self._host
-        if host.machine.kv.refusal is not None:
-            self._stream.finish(host.machine.kv.refusal)
+        refusal = find_stale_refusal(host)
+        if refusal is not None:
+            self._stream.finish(refusal)
             return
         end = prefix_end(prefix)
         self._watcher = Watcher(self, 0, prefix, end, host.machine.kv.revision + 1)

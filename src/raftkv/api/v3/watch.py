@@ -33,9 +33,9 @@ from raftkv.api.access import (
     is_token_ahead,
     when_caught_up,
 )
+from raftkv.api.calls import find_stale_refusal
 from raftkv.api.host import Host
 from raftkv.api.v3.maintenance import OutStream
-from raftkv.replica.state.standby import find_read_refusal
 from raftkv.watch.cohort import Cohort
 from raftkv.watch.hub import Delivery, Interest, Watcher
 
@@ -166,8 +166,7 @@ class WatchStream:
             self._host.call_later(0, self._let_go)
 
     def _create(self, request: m.WatchCreateRequest) -> None:
-        machine = self._host.machine
-        error = machine.kv.refusal or find_read_refusal(machine.standby)
+        error = find_stale_refusal(self._host)
         if error is not None:
             self._stream.finish(error)
             return
