@@ -77,3 +77,8 @@ def test_a_linearizable_read_is_sent_on(former: Former, path: bytes) -> None:
 def test_a_serializable_stream_shows_what_there_was(former: Former) -> None:
     request = m.RangeRequest(b"a", serializable=True)
     assert b"old" in former.ask(RANGE_STREAM, request)
+
+
+def test_who_waits_for_its_turn_is_sent_on(former: Former) -> None:
+    with pytest.raises(RequestError, match="took over from this cluster"):
+        former.candidate.result(timeout=10)

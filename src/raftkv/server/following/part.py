@@ -201,10 +201,12 @@ class Following:
         """Nothing follows on what was watched: who did begins again, here or elsewhere."""
         machine = self._host.machine
         reason = machine.kv.refusal or find_read_refusal(machine.standby) or COPY_INCOMPLETE
-        stranded, machine.stranded = machine.stranded or (), None
+        # Who waits for a lock is known to the hub alone.
+        stranded = [*(machine.stranded or ()), *machine.hub.take_all(machine.kv.revision)]
+        machine.stranded = None
         for stream in list(self._host.watch_streams):
             if isinstance(stream, WatchStream | Observation):
                 stream.leave(reason)
         for watcher in stranded:
             if not isinstance(watcher.stream, WatchStream | Observation):
-                watcher.stream.catch_up_later(watcher)  # type: ignore[attr-defined]
+                watcher.stream.catch_up_later(watcher)
