@@ -1,5 +1,10 @@
 """Errors that the charm reports as a status."""
 
+import errno
+
+FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+"""What a disk answers that takes no files."""
+
 
 class CharmError(Exception):
     """Base of the failures that the charm knows how to report."""

@@ -232,6 +232,10 @@ class DataState(enum.Enum):
     """A majority had another state: the engine stopped, and does not start on it again."""
 
 
+DISK_FULL_BYTES = 64 << 20
+"""With less than one segment of a log left, the next write may fail."""
+
+
 @frozen
 class Disk:
     """The file system under the data."""
@@ -241,6 +245,11 @@ class Disk:
     is_read_only: bool = False
     sync_p99_ms: int = 0
     """How long the engine's log syncs took lately, but for the longest in a hundred."""
+
+    @property
+    def is_bad(self) -> bool:
+        """Whether it takes no more: it is full, or read-only."""
+        return self.is_read_only or (bool(self.total_bytes) and self.free_bytes < DISK_FULL_BYTES)
 
 
 @frozen
@@ -462,6 +471,13 @@ class Facts(ModelFacts):
         """Units that have shown nothing yet: one of them may be a member."""
         shown = {peer.unit for peer in (*self.peers, *self.leavers) if peer.peer_url}
         return self.units_known - shown - {self.unit}
+
+    @property
+    def bad_disks(self) -> tuple[UnitName, ...]:
+        """The units whose members may answer, and have no room to write."""
+        units = {peer.unit for peer in self.peers if peer.has_bad_disk} & self.units_alive
+        own = {self.unit} if self.engine.disk.is_bad else set()
+        return tuple(sorted(units | own, key=number_of))
 
     @property
     def has_shown_members(self) -> bool:

@@ -30,8 +30,6 @@ from etcdwire.data_classes import frozen
 DISK_LOW_PERCENT = 10
 DISK_SLOW_MS = 500
 """As in etcd's own alert rules."""
-DISK_FULL_BYTES = 64 << 20
-"""With less than one segment of a log left, the next write may fail."""
 
 
 PROMOTED = (
@@ -106,7 +104,7 @@ def describe(facts: Facts, plan: Plan) -> Report:
         return Report(Level.MAINTENANCE, "paused: run the action resume")
     if facts.clock_problem:
         return Report(Level.BLOCKED, facts.clock_problem)
-    disk = describe_bad_disk(facts.engine.disk)
+    disk = _describe_bad_disk(facts.engine.disk)
     if disk:
         return Report(Level.BLOCKED, disk)
     view = facts.view
@@ -157,18 +155,19 @@ def _describe_cluster(view: ClusterView) -> Report:
 def _describe_health(facts: Facts, view: ClusterView) -> Report:
     """Return how the cluster is, also where its members answer and have no room to write."""
     health = _describe_cluster(view)
-    units = {peer.unit for peer in facts.peers if peer.has_bad_disk} & facts.units_alive
-    if describe_bad_disk(facts.engine.disk):
-        units |= {facts.unit}
-    if not units or health.level is not Level.ACTIVE:
+    if not facts.bad_disks or not view.has_quorum or view.alarms:
         return health
-    ordered: list[UnitName] = sorted(units, key=number_of)
-    names, members = ", ".join(ordered), set(map(name_member, units))
-    if sum(voter.name not in members for voter in view.voters) > len(view.voters) // 2:
-        text = f"cluster is degraded: the disk of {names} is full or read-only"
+    names, members = ", ".join(facts.bad_disks), set(map(name_member, facts.bad_disks))
+    is_one = len(facts.bad_disks) == 1
+    disks = f"the disk of {names} is" if is_one else f"the disks of {names} are"
+    disks += " full or read-only"
+    is_degraded = health.level is not Level.ACTIVE
+    able = sum(voter.is_reachable and voter.name not in members for voter in view.voters)
+    if able > len(view.voters) // 2:
+        text = f"{health.message}; {disks}" if is_degraded else f"cluster is degraded: {disks}"
         return Report(Level.WAITING, text)
-    text = f"writes fail, or will soon: the disks of {names} are full or read-only"
-    return Report(Level.BLOCKED, text)
+    rest = f"; {health.message}" if is_degraded else ""
+    return Report(Level.BLOCKED, f"writes fail, or will soon: {disks}{rest}")
 
 
 def describe_standby(standby: StandbyView, promote: str) -> Report:
@@ -212,11 +211,10 @@ def _describe_learner(member: MemberView, view: ClusterView) -> str:
     return f"catching up as a learner: {member.applied_index * 100 // furthest} %"
 
 
-def describe_bad_disk(disk: Disk) -> str:
-    """Return why a disk takes no more, empty if it does."""
+def _describe_bad_disk(disk: Disk) -> str:
     if disk.is_read_only:
         return "the disk of the data is read-only: see dmesg on the machine"
-    if disk.total_bytes and disk.free_bytes < DISK_FULL_BYTES:
+    if disk.is_bad:
         return f"the disk of the data is full: {disk.free_bytes >> 20} MiB free"
     return ""
 

@@ -5,7 +5,6 @@ wait ends in a status, and in the plan, which says what triggers the next hook.
 """
 
 import contextlib
-import errno
 import logging
 import secrets
 import time
@@ -14,7 +13,7 @@ from dataclasses import fields, replace
 import ops
 
 from etcd_charm.cluster import status
-from etcd_charm.cluster.errors import NeedsOperator, Retry
+from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
 from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
@@ -57,7 +56,6 @@ GRANT_S = 60
 """Neither Juju nor an object store reports that access was granted."""
 STANDBY_S = 60
 """No event announces that a copy is complete, or that the primary is lost."""
-FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 SOON_S = 1
 USERS_S = 1
 """Users of new consumers are the next hook's business."""
@@ -117,12 +115,22 @@ class Reconciler:
         return None
 
     def _await_operator(self, reason: str) -> status.Report:
-        """Say what keeps this unit from all work, and keep no other member stopped meanwhile."""
+        """Say what keeps this unit from all work, and keep no other member stopped meanwhile.
+
+        Its member may serve all the same: peers still learn of its disk, and a leader still says how
+        the cluster is.
+        """
         self._workload.schedule_wake(self.unit, MACHINE_S, reason)
         with contextlib.suppress(Retry, OSError):
             juju = self.read_juju()
             if juju.restore is not None and not self.withdraw_restore(reason) and juju.is_leader:
                 self._publisher.write_app(decide_outcome(self.observe(juju, None)))
+            if juju.cluster_id and juju.has_settings:
+                facts = self.observe(juju, None)
+                self._publisher.show_disk(facts)
+                if facts.restore is None:
+                    facts = look_at_bucket(self._charm, self._workload, facts)
+                    self._report_on(facts, decide(facts))
         return status.Report(status.Level.BLOCKED, reason)
 
     def withdraw_restore(self, reason: str) -> bool:

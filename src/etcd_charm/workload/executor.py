@@ -269,7 +269,7 @@ class LocalWorkload(Workload):
         p99_ms = sync_times.find_p99_ms(sync_times.since(memory.sync_counts, buckets))
         if p99_ms is None:
             return memory.sync_p99_ms
-        self._memory.change(sync_counts=tuple(count for _, count in buckets), sync_p99_ms=p99_ms)
+        self._memory.note(sync_counts=tuple(count for _, count in buckets), sync_p99_ms=p99_ms)
         return p99_ms
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
@@ -510,7 +510,7 @@ class LocalWorkload(Workload):
         self._memory.change(paused=paused)
 
     def remember_leaving(self) -> None:
-        self._memory.change(has_left=True)
+        self._memory.note(has_left=True)
 
     def remove(self, unit: str) -> None:
         self._service.stop()
@@ -539,7 +539,7 @@ class LocalWorkload(Workload):
 
     def save_absences(self, absences: tuple[tuple[MemberId, int], ...]) -> None:
         if absences != self.load_absences():
-            self._memory.change(absences={f"{member:x}": since for member, since in absences})
+            self._memory.note(absences={f"{member:x}": since for member, since in absences})
 
     def schedule_wake(self, unit: str, after_s: int, reason: str) -> None:
         logger.info("next hook of this unit in %d s: %s", after_s, reason)
@@ -594,7 +594,7 @@ class LocalWorkload(Workload):
         if asked == memory.bucket_asked and 0 <= now_s - memory.bucket_asked_s < holds_s:
             return memory.bucket_problem
         problem = self.open_store(bucket).find_problem()
-        self._memory.change(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
+        self._memory.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
         return problem
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> ArchiveReport:

@@ -98,7 +98,7 @@ def note_places(memory: MemoryFile, view: ClusterView, wanted: Wanted | None) ->
     if view.has_quorum:
         doors = tuple(sorted(url for member in view.members for url in member.client_urls))
         if doors != known.doors:
-            memory.change(doors=doors)
+            memory.note(doors=doors)
     if wanted is None:
         return
     urls = next((m.peer_urls for m in view.members if m.name == wanted.member_name), ())

@@ -70,6 +70,24 @@ def run_action(model: WholeModel, name: str, params: dict[str, Any], agent: Agen
     return ""
 
 
+def fill_disk(model: WholeModel, agent: Agent) -> None:
+    """Let a machine take no files any more; its watch gives the unit a hook."""
+    model.trace.append(f"--- the disk of {agent.actor.name} is full")
+    agent.machine.is_full = True
+    agent.due.append("update_status")
+
+
+def check_room(model: WholeModel) -> None:
+    """Once all have heard of it, nobody calls a cluster healthy where a member has no room."""
+    agents = model.agents.values()
+    if any(agent.due or agent.actor.is_dying for agent in agents):
+        return
+    full = [a.actor.name for a in agents if a.machine.is_full and a.actor.is_running]
+    shown = [model.app_status, *(agent.status for agent in agents)]
+    if full and any(status.name == "active" for status in shown):
+        raise Fault(f"a status is active, and the disk of {full[0]} is full")
+
+
 def pass_hours(model: WholeModel) -> None:
     model.trace.append("--- hours pass")
     for _ in range(10):
@@ -83,6 +101,7 @@ def pass_hours(model: WholeModel) -> None:
     has_majority = sum(m.name in names for m in voters) > len(voters) // 2
     if cluster and has_majority and not cluster.accepts_writes():
         raise Fault("a majority could serve, and does not")
+    check_room(model)
 
 
 def type_line(model: WholeModel) -> None:
@@ -98,9 +117,7 @@ def type_line(model: WholeModel) -> None:
     elif happening < 0.5 and len(model.staying) > 2:
         model.remove_unit(rng.choice(model.staying).name)
     elif happening < 0.53:
-        full = model.agents[rng.choice(model.staying).name]
-        model.trace.append(f"--- the disk of {full.actor.name} is full")
-        full.machine.is_full = True
+        fill_disk(model, model.agents[rng.choice(model.staying).name])
     elif happening < 0.56:
         lost = model.agents[rng.choice(model.staying).name]
         model.trace.append(f"--- {lost.actor.name} starts without its storage")
@@ -206,6 +223,17 @@ def test_a_leader_in_trouble_keeps_no_other_member_from_serving(
             meet_trouble(model, agent, trouble)
         pass_hours(model)
         assert [unit.is_running for unit in model.staying] == [False, True, True], describe(model)
+        correct_all(model)
+        judge(model)
+
+
+@pytest.mark.parametrize("unit", [0, 1])
+def test_all_units_hear_of_a_machine_that_takes_no_files(tmp_path: Path, unit: int) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        agents = list(model.agents.values())
+        fill_disk(model, agents[unit])
+        pass_hours(model)
+        assert "no room to write" in run_action(model, "pause", {}, agents[2])
         correct_all(model)
         judge(model)
 

@@ -17,6 +17,7 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
+    Disk,
     EngineFacts,
     MemberId,
     Restore,
@@ -78,7 +79,8 @@ class WholeMachine(FakeEngine):
         found = self.model.read_engine(self.actor, token)
         if self.lacks_storage and found.data is not DataState.NEW:
             found = replace(found, data=DataState.UNMOUNTED)
-        return replace(found, restore_problem=self.restore_problem)
+        disk = Disk(1 << 30, 0) if self.is_full else found.disk
+        return replace(found, restore_problem=self.restore_problem, disk=disk)
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
         """Ask the own member, those that others show, and those that were there before."""

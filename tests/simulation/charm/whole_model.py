@@ -38,6 +38,8 @@ REPEAT_S = 10
 NOTICE_S = 20
 """The unit that leads looks at the options this often: see `templates/watch.sh.j2`."""
 BOOT = ("install", "config_changed", "start")
+BY_PEERS = ("waiting for", "full or read-only")
+"""Waits that another unit's databag ends."""
 
 
 class Fault(AssertionError):  # noqa: N818 - the stories' own word
@@ -342,7 +344,8 @@ class WholeModel(Machines):
         shown = f"{agent.actor.name} shows {agent.status}"
         if not agent.status.message:
             raise Fault(f"{shown}, without a reason")
-        is_woken = bool(agent.machine.wakes) or "waiting for" in agent.status.message
+        is_told = any(words in agent.status.message for words in BY_PEERS)
+        is_woken = bool(agent.machine.wakes) or is_told
         if agent.status.name == "waiting" and not is_woken:
             raise Fault(f"{shown}, and nobody wakes it")
 

@@ -40,6 +40,11 @@ def test_otherwise_it_goes_on(changes: dict[str, object]) -> None:
     assert not any(isinstance(step, HandOver) for step in decide(make(**changes)).steps)
 
 
+def test_a_member_without_room_to_write_does_not_get_it() -> None:
+    peers = tuple(replace(peer, has_bad_disk=peer.unit == "etcd/2") for peer in make().peers)
+    assert decide(make(peers=peers)).steps == (HandOver(MemberId(103)),)
+
+
 def test_a_zone_without_units_is_named() -> None:
     known = make(settings=Settings(leader_zone="c"))
     assert "no unit in leader-zone c" in describe(known, decide(known)).message

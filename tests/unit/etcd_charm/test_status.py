@@ -1,6 +1,8 @@
 """What `juju status` says, for units and for the application."""
 
 import dataclasses
+import errno
+import tempfile
 
 import pytest
 from ops import testing
@@ -8,11 +10,18 @@ from ops import testing
 from etcd_charm.cluster.facts import DataState, Disk, EngineFacts, RebuildState, Rotated, Rotation
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import Level, describe, describe_app, list_notes
+from etcd_charm.workload import moves
+from etcd_charm.workload.engines import sync_times
+from etcd_charm.workload.executor import LocalWorkload
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.memory import MemoryFile
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_event_matrix import PEERS, changed
 from tests.unit.etcd_charm.test_reconcile_hooks import change, with_peers
+from tests.unit.etcd_charm.test_workload_files import paths
+
+__all__ = ["paths"]
 
 GIB = 1 << 30
 FULL = Disk(10 * GIB, 10 << 20)
@@ -74,6 +83,65 @@ def test_a_cluster_is_not_healthy_because_members_without_room_answer(full, leve
     assert report.message.startswith(text)
     if 0 not in full:
         assert describe(known, decide(known)) == report
+
+
+@pytest.mark.parametrize(
+    ("count", "level", "text"),
+    [
+        (3, Level.BLOCKED, "writes fail, or will soon: the disk of etcd/1 is full or read-only; "),
+        (5, Level.WAITING, "no answer from etcd2; the disk of etcd/1 is full or read-only"),
+    ],
+)
+def test_members_without_room_and_those_that_are_away_count_together(count, level, text):
+    known = healthy(count)
+    members = (member(number, is_reachable=number != 2) for number in range(count))
+    peers = (dataclasses.replace(p, has_bad_disk=p.unit == "etcd/1") for p in known.peers)
+    known = dataclasses.replace(known, peers=tuple(peers), view=view(*members))
+    report = describe_app(known, decide(known))
+    assert report.level is level
+    assert text in report.message
+
+
+def test_a_unit_that_can_write_no_file_still_tells_of_its_disk(bench, monkeypatch):
+    """Without storage the data is on the disk of the machine."""
+
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    b, state = changed(bench, disk=FULL)
+    monkeypatch.setattr(b.engine, "prepare", fail)
+    state = b.run(b.context.on.update_status(), state)
+    assert peer_bag(state)["bad-disk"] == "yes"
+    assert "the disk of etcd/0 is full" in state.app_status.message
+
+
+def test_a_member_without_room_is_not_healthy_and_no_other_pauses_beside_it(bench):
+    b, state = changed(bench)
+    peers = {**PEERS, 1: {**PEERS[1], "bad-disk": "yes"}}
+    state = change(state, relations=with_peers(state, peers))
+    with pytest.raises(testing.ActionFailed, match="no room to write on etcd/1: force=true"):
+        b.run(b.context.on.action("pause"), state)
+    assert b.engine.is_running
+    with pytest.raises(testing.ActionFailed):
+        b.run(b.context.on.action("health"), state)
+    assert "etcd1 is without room to write" in b.context.action_results["output"]
+
+
+def test_a_machine_that_takes_no_files_is_looked_at_and_leaves(paths, monkeypatch):
+    def fail(*_, **__):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    MemoryFile(paths.memory).change(serving_url="https://10.0.0.0:2379")
+    monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
+    monkeypatch.setattr(sync_times, "read_buckets", lambda *_: ((0.5, 0), (1.0, 200)))
+    monkeypatch.setattr(tempfile, "mkstemp", fail)
+    workload = LocalWorkload(paths)
+    assert workload.inspect("", None).disk.sync_p99_ms == 995
+    moves.note_places(MemoryFile(paths.memory), view(member(0)), None)
+    workload.save_absences(((member(1).member_id, 5),))
+    workload.remember_leaving()
+    with pytest.raises(OSError, match="No space"):
+        workload.pause(paused=True)
 
 
 def test_a_unit_tells_the_others_while_its_disk_is_full(bench):

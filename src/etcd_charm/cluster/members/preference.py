@@ -16,7 +16,8 @@ def choose_heir(facts: Facts) -> MemberView | None:
     if view.leader_id != own.member_id or not are_others_healthy(facts):
         return None
     there = sorted(
-        (peer for peer in facts.peers if peer.zone == wanted), key=lambda p: number_of(p.unit)
+        (peer for peer in facts.peers if peer.zone == wanted and not peer.has_bad_disk),
+        key=lambda peer: number_of(peer.unit),
     )
     voters = {member.member_id: member for member in view.voters}
     return next((voters[peer.member_id] for peer in there if peer.member_id in voters), None)

@@ -11,6 +11,7 @@ import ops
 
 from etcd_charm.cluster import status
 from etcd_charm.cluster.errors import NeedsOperator, Retry
+from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.plan import decide
 from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 from etcd_charm.reconcile.actions.credentials import CredentialActions
@@ -111,8 +112,10 @@ class Actions:
         self.context.reconciler.keep_look(juju, facts)
         report = status.describe(facts, decide(facts))
         lines = []
+        full = set(map(name_member, facts.bad_disks))
         for member in facts.view.members if facts.view else ():
-            word = "healthy" if member.is_reachable else "unreachable"
+            word = "without room to write" if member.name in full else "healthy"
+            word = word if member.is_reachable else "unreachable"
             role = " (learner)" if member.is_learner else ""
             urls = ",".join(member.client_urls) or "no client address yet"
             lines.append(f"member {member.member_id:x} {member.name} is {word}{role}: {urls}")

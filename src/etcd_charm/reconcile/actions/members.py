@@ -141,6 +141,9 @@ class MemberActions:
         is_forced = event.params.get("force") is True
         if not is_forced and not are_others_healthy(facts):
             raise ActionRefused("the other members are not all healthy: force=true pauses anyway")
+        full = ", ".join(unit for unit in facts.bad_disks if unit != facts.unit)
+        if not is_forced and full:
+            raise ActionRefused(f"there is no room to write on {full}: force=true pauses anyway")
         voters = len(facts.view.voters) if facts.view else 0
         if not is_forced and voters - 1 <= voters // 2:
             raise ActionRefused(

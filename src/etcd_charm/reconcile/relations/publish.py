@@ -18,7 +18,6 @@ from etcd_charm.cluster.interfaces import consumers, rotation, tls
 from etcd_charm.cluster.interfaces.access import is_on, is_user
 from etcd_charm.cluster.members import rebuild, restore
 from etcd_charm.cluster.settings import Settings
-from etcd_charm.cluster.status import describe_bad_disk
 from etcd_charm.cluster.steps import AppWrites, Plan
 from etcd_charm.cluster.timing import decide_shown
 from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, PEER_RELATION, JujuFacts
@@ -130,7 +129,6 @@ class Publisher:
             bags.ROTATION_STEP: rotation.describe_step(facts),
             bags.REBUILD_STEP: rebuild.describe_step(facts),
             bags.RESTORE_STEP: restore.describe_step(facts),
-            bags.BAD_DISK: "yes" if describe_bad_disk(facts.engine.disk) else "",
         }
         if member is not None:
             content[bags.MEMBER_ID] = f"{member.member_id:x}"
@@ -140,6 +138,14 @@ class Publisher:
         if nonce:
             content[bags.NONCE] = nonce
         bags.write(relation.data[self._charm.unit], content)
+        self.show_disk(facts)
+
+    def show_disk(self, facts: Facts) -> None:
+        """Tell the peers whether this member has room to write."""
+        relation = self._peer_relation
+        if relation is not None:
+            text = "yes" if facts.engine.disk.is_bad else ""
+            bags.write(relation.data[self._charm.unit], {bags.BAD_DISK: text})
 
     def request_certificate(self, juju: JujuFacts, prepared: Prepared | None) -> None:
         """Ask the related authority for a server certificate, in both forms of the interface.

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import jinja2
 
-from etcd_charm.cluster.status import DISK_FULL_BYTES
+from etcd_charm.cluster.facts import DISK_FULL_BYTES
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine, Followed, Wanted
 from etcd_charm.workload.machine import host

@@ -11,6 +11,7 @@ from dataclasses import asdict, field, replace
 from pathlib import Path
 from typing import Any
 
+from etcd_charm.cluster.errors import FULL_DISK
 from etcd_charm.cluster.settings import Option
 from etcd_charm.workload.machine import host
 from etcdwire.data_classes import frozen
@@ -144,3 +145,14 @@ class MemoryFile:
         memory = replace(self.load(), **changes)
         host.write_file(self._path, json.dumps(asdict(memory), indent=1) + "\n", mode=0o600)
         return memory
+
+    def note(self, **changes: Any) -> None:
+        """Replace fields that a later look finds again, unless the disk takes no files.
+
+        A full disk must keep nobody from looking at the cluster, or from leaving it.
+        """
+        try:
+            self.change(**changes)
+        except OSError as error:
+            if error.errno not in FULL_DISK:
+                raise
