@@ -91,7 +91,8 @@ snapshot:
     Save a snapshot of the cluster's data.
     It is written to etcd-snapshot-<time>.tar.gz on this unit. Results: `snapshot.path`,
     `snapshot.sha256`, `snapshot.size` and `copy.cmd`. With a bucket related as `s3-parameters` it goes
-    there too, with the result `snapshot.id`. Large data takes minutes: use --wait=30m.
+    there too, with the result `snapshot.id`. The result `warning` says if the member has no quorum. Large
+    data takes minutes: use --wait=30m.
   params:
     target:
       type: string

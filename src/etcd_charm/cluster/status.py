@@ -327,4 +327,6 @@ def describe_app(facts: Facts, plan: Plan) -> Report | None:
         if facts.snapshot.problem:
             return Report(Level.BLOCKED, f"scheduled snapshot failed: {facts.snapshot.problem}")
         text += f", verified snapshot {format_age(facts.now_s - facts.snapshot.taken_s)} ago"
+        if facts.snapshot.unit not in facts.units_alive:
+            text += f" on {facts.snapshot.unit}, which was removed: another one follows"
     return Report(Level.ACTIVE, text)

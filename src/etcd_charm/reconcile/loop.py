@@ -30,9 +30,9 @@ from etcd_charm.cluster.steps import (
 from etcd_charm.reconcile.gather import JujuFacts, gather
 from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations.backups import (
+    catch_up,
     keep_archiver,
     look_at_bucket,
-    repeat_failed,
     request_bucket,
 )
 from etcd_charm.reconcile.relations.client_answers import ClientAnswers
@@ -323,7 +323,7 @@ class Reconciler:
         facts = look_at_bucket(self._charm, self._workload, facts)
         if not facts.is_dying and facts.restore is None and facts.rebuild is None:
             facts = keep_archiver(self._charm, self._workload, facts)
-        repeat_failed(self._workload, facts)
+        catch_up(self._workload, facts)
         report = self._report_on(facts, plan)
         if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
             waiting = plan.waiting

@@ -572,9 +572,8 @@ class LocalWorkload(Workload):
         self.prepare(wanted, storage)
         return restoring.verify_snapshot(self._machine, wanted, storage, source)
 
-    def drop_snapshots(self, target: Path, kept: int) -> None:
-        for entry in snapshots.list_snapshots(target)[kept:]:
-            entry.path.unlink()
+    def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
+        return snapshots.keep_snapshot(source, target, kept)
 
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
         return snapshots.list_snapshots(target)
@@ -606,6 +605,10 @@ class LocalWorkload(Workload):
 
     def replay_changes(self, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
         return archiving.replay(self._paths, archive, changes, arguments)
+
+    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
+        since_s = schedule.read_since(self._paths, unit)
+        return charm_metrics.find_next(calendar, max(after_s, since_s)) if since_s else None
 
     def start_scheduled(self, unit: str) -> None:
         schedule.start_now(self._paths, unit)

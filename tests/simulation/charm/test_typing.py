@@ -18,6 +18,7 @@ from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.planted import CarelessModel, ForgetfulModel
 from tests.simulation.charm.typist import LONG_S, choose_option, choose_parameters
+from tests.simulation.charm.whole_machine import DAY_S
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.conftest import DECLARED
 
@@ -236,6 +237,24 @@ def test_all_units_hear_of_a_machine_that_takes_no_files(tmp_path: Path, unit: i
         assert "no room to write" in run_action(model, "pause", {}, agents[2])
         correct_all(model)
         judge(model)
+
+
+@pytest.mark.parametrize("trouble", ["no timer fired", "removed"])
+def test_a_unit_that_stays_has_the_snapshot_of_the_day(tmp_path: Path, trouble: str) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        model.configure("snapshot-schedule", "daily")
+        for day in range(2):
+            assert model.leader is not None
+            if day and trouble == "removed":
+                model.remove_unit(model.leader)
+            else:
+                model.now_s += DAY_S + LONG_S
+                model.agents[model.leader].due.append("update_status")
+            settle(model)
+            record = bags.decode_snapshot(model.app_bag)
+            assert record is not None, describe(model)
+            assert record.unit in model.agents
+            assert model.now_s - record.verified_s < LONG_S
 
 
 def find_fault(folder: Path, kind: type[WholeModel], action: str, *, has_typo: bool) -> str:

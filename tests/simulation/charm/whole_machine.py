@@ -39,6 +39,9 @@ if TYPE_CHECKING:
     from tests.simulation.charm.actors import Unit
     from tests.simulation.charm.whole_model import WholeModel
 
+DAY_S = 86_400
+SCHEDULED = "scheduled_snapshot"
+
 
 class WholeMachine(FakeEngine):
     """A machine in a `WholeModel`."""
@@ -179,6 +182,15 @@ class WholeMachine(FakeEngine):
         path = self.scratch / f"snapshot-{self.model.hooks_run}.db"
         path.write_text(json.dumps(sorted(cluster.writes)))
         return SnapshotFile(path, "ab" * 32, path.stat().st_size)
+
+    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
+        """Every calendar is `daily` here, and was made when the story began."""
+        return (after_s // DAY_S + 1) * DAY_S
+
+    def start_scheduled(self, unit: str) -> None:
+        due = self.model.agents[self.actor.name].due
+        if SCHEDULED not in due:
+            due.append(SCHEDULED)
 
     def verify_snapshot(self, wanted: Wanted, storage: Path | None, source: Path) -> Proof:
         read_writes(source)

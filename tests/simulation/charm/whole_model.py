@@ -30,7 +30,7 @@ from tests.kit.charm_facts import make_facts
 from tests.simulation.charm.actors import AppBag, Unit
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.machines import PLAIN, Machines, Rules
-from tests.simulation.charm.whole_machine import WholeMachine
+from tests.simulation.charm.whole_machine import SCHEDULED, WholeMachine
 from tests.unit.etcd_charm.conftest import DECLARED, FakeGoalState
 
 REPEAT_S = 10
@@ -290,9 +290,12 @@ class WholeModel(Machines):
                 else on.update_status()
             )
         else:
-            event = getattr(on, name)()
+            event = on.update_status() if name == SCHEDULED else getattr(on, name)()
         try:
-            after = agent.context.run(event, state)
+            with agent.context(event, state) as manager:
+                if name == SCHEDULED:
+                    manager.charm.on.scheduled_snapshot.emit()
+                after = manager.run()
         except testing.errors.UncaughtCharmError as error:
             if name != "stop" or "CannotLeave" not in str(error):
                 raise Fault(f"{agent.actor.name}: the hook {name} failed: {error}") from error

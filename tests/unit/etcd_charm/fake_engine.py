@@ -26,7 +26,7 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
-from etcd_charm.cluster.interfaces.buckets import Bucket
+from etcd_charm.cluster.interfaces.buckets import Bucket, list_outdated
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
@@ -97,9 +97,10 @@ class FakeStore:
             for name in reversed(names)
         )
 
-    def keep_newest(self, folder: str, kept: int) -> None:
-        for entry in self.list_snapshots(folder)[kept:]:
-            del self.objects[str(entry.path)]
+    def keep_newest(self, newest_id: str, kept: int) -> None:
+        ids = (str(entry.path) for entry in self.list_snapshots(newest_id.rpartition("/")[0]))
+        for snapshot_id in list_outdated(ids, newest_id, kept):
+            del self.objects[snapshot_id]
 
     def read_place(self, snapshot_id: str) -> str:
         return self.places.get(snapshot_id, "")
@@ -406,8 +407,9 @@ class FakeEngine:
         self.prepare(wanted, storage)
         return Proof(12, self.proof_hash, 3)
 
-    def drop_snapshots(self, target: Path, kept: int) -> None:
-        self.cared.append(("drop", target, bool(kept)))
+    def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
+        self.cared.append(("keep", target.name, kept))
+        return target / source.name
 
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
         return (SnapshotEntry(target / "etcd-snapshot-1.tar.gz", 69_000, "2026-01-02"),)
@@ -481,6 +483,9 @@ class FakeEngine:
     def replay_changes(self, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
         self.replayed = (sorted(path.name for path in changes.iterdir()), list(arguments))
         return archive
+
+    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
+        return after_s + 86_400 if after_s else None
 
     def start_scheduled(self, unit: str) -> None:
         self.cared.append(("snapshot", unit, True))

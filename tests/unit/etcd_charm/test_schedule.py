@@ -3,17 +3,20 @@
 import errno
 import json
 import re
+import time
 from dataclasses import replace
 
 import pytest
 from ops import testing
 
 from etcd_charm.cluster.status import format_age
-from etcd_charm.reconcile.relations.backups import AGAIN_S
-from etcd_charm.workload.backups import schedule
+from etcd_charm.reconcile.relations.backups import AGAIN_S, LATE_S
+from etcd_charm.workload.backups import schedule, snapshots
 from etcd_charm.workload.machine import host
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import FakeEngine
+from tests.unit.etcd_charm.test_event_matrix import three
+from tests.unit.etcd_charm.test_operations import silence
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_workload_files import note_commands, paths
 
@@ -41,7 +44,7 @@ def test_a_scheduled_snapshot_is_started_and_compared(bench):
     b, state = scheduled(bench)
     record = json.loads(app_bag(state)["snapshot"])
     assert record["problem"] == ""
-    assert ("drop", b.engine.cared[-1][1], True) in b.engine.cared, "old ones go"
+    assert ("keep", "scheduled", 7) in b.engine.cared, "old ones go"
     assert re.search(r"verified snapshot \d+ s ago$", state.app_status.message)
 
 
@@ -71,6 +74,61 @@ def test_a_snapshot_that_failed_is_taken_anew_after_an_hour(bench):
     b.engine.cared.clear()
     b.run(b.context.on.update_status(), fire(b, state))
     assert again not in b.engine.cared
+
+
+def test_one_that_failed_takes_the_place_of_no_good_one(bench):
+    b, _ = scheduled(bench, proof_hash=6)
+    assert [entry for entry in b.engine.cared if entry[0] == "keep"] == [("keep", "unverified", 1)]
+
+
+@pytest.mark.parametrize(
+    ("kept", "left"), [(1, [3, 8, 9]), (2, [2, 3, 8, 9]), (7, [1, 2, 3, 8, 9])]
+)
+def test_those_of_a_clock_that_was_ahead_push_out_no_new_one(tmp_path, kept, left):
+    def name(day):
+        return f"etcd-snapshot-2026-01-0{day}-00.00.00.tar.gz"
+
+    for day in (1, 2, 8, 9):
+        (tmp_path / name(day)).touch()
+    new = tmp_path / "unverified" / name(3)
+    new.parent.mkdir()
+    new.touch()
+    assert snapshots.keep_snapshot(new, tmp_path, kept) == tmp_path / name(3)
+    assert sorted(path.name for path in tmp_path.rglob("*.gz")) == list(map(name, left))
+
+
+@pytest.mark.parametrize(
+    ("unit", "age_s", "problem", "is_owed"),
+    [
+        ("etcd/1", 86_400, "", False),
+        ("etcd/1", 86_400 + LATE_S, "", True),
+        ("etcd/1", 5, "torn page", True),
+        ("etcd/9", 5, "", True),
+        ("etcd/0", -86_400, "", True),
+    ],
+    ids=["timer is about to", "missed", "failed elsewhere", "unit is gone", "clock was ahead"],
+)
+def test_a_leader_takes_the_snapshot_that_is_lacking(bench, unit, age_s, problem, is_owed):
+    b, state = three(bench)
+    relation = state.get_relations("cluster")[0]
+    record = {"unit": unit, "taken": str(int(time.time()) - age_s), "problem": problem}
+    bag = {**relation.local_app_data, "snapshot": json.dumps(record)}
+    relations = {replace(relation, local_app_data=bag)}
+    state = change(state, relations=relations, config={"snapshot-schedule": "daily"})
+    state = b.run(b.context.on.leader_elected(), state)
+    assert (("snapshot", "etcd/0", True) in b.engine.cared) is is_owed
+    assert ("on etcd/9, which was removed" in state.app_status.message) is (unit == "etcd/9")
+
+
+def test_a_member_without_a_quorum_takes_none_by_itself_and_warns_who_asks(bench):
+    b, state = three(bench)
+    state = change(state, config={"snapshot-schedule": "daily"})
+    b.run(b.context.on.action("snapshot"), state)
+    assert "warning" not in b.context.action_results
+    silence(b, "etcd1", "etcd2")
+    assert "snapshot" not in app_bag(fire(b, state))
+    b.run(b.context.on.action("snapshot"), state)
+    assert "no quorum" in b.context.action_results["warning"]
 
 
 def test_a_unit_that_does_not_lead_takes_none(bench):

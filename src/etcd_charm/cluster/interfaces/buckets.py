@@ -8,7 +8,7 @@ import base64
 import binascii
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import field
 from typing import Final
 from urllib.parse import urlsplit
@@ -195,3 +195,12 @@ def format_place(cluster_id: int, first: int, last: int) -> str:
 def is_version_0(bag: Mapping[str, str]) -> bool:
     """Whether a provider waits for the name of a bucket: it answers without a version."""
     return bool(bag) and not any(name in bag for name in VERSION_FIELDS)
+
+
+def list_outdated(names: Iterable[str], newest: str, kept: int) -> list[str]:
+    """Return the snapshots of a folder that go, so that so many stay up to the one just taken.
+
+    Names say times. Those with a later one stay until it has come: a clock was wrong, and nobody knows
+    whether it was then or is now.
+    """
+    return sorted((name for name in names if name < newest), reverse=True)[kept - 1 :]

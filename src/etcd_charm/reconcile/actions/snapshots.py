@@ -52,6 +52,14 @@ logger = logging.getLogger(__name__)
 
 SNAPSHOT_FOLDER = HOME / "etcd-snapshots"
 SCHEDULED_FOLDER = SNAPSHOT_FOLDER / SCHEDULED
+UNVERIFIED_FOLDER = SCHEDULED_FOLDER / "unverified"
+"""Has the last scheduled snapshot until a member has served from it: it takes no good one's place."""
+CUT_OFF = "this member has no quorum: the snapshot lacks what the others have written without it"
+
+
+def _is_cut_off(facts: Facts) -> bool:
+    """Whether this unit's member may lack acknowledged writes, as far as it sees the others."""
+    return facts.view is None or not facts.view.has_quorum
 
 
 class SnapshotActions:
@@ -76,6 +84,8 @@ class SnapshotActions:
             raise ActionRefused("this unit has no running member")
         target = read_target(event, SNAPSHOT_FOLDER)
         written, place = self._save(facts, target)
+        if _is_cut_off(facts):
+            event.set_results({"warning": CUT_OFF})
         shown = {
             "path": str(written.path),
             "sha256": written.sha256,
@@ -112,10 +122,17 @@ class SnapshotActions:
 
         A snapshot that has never been tried is none: its member has to serve, and its data has to
         have the hash that the live member has at that revision.
+
+        Raises:
+            Retry: there is no present data now; `catch_up` sees to it later.
         """
         juju, facts = self.context.observe()
         if not juju.is_leader or not juju.cluster_id:
             return
+        if facts.restore is not None or facts.rebuild is not None:
+            raise Retry("a restore or a rebuild is under way")
+        if facts.engine.is_running and _is_cut_off(facts):
+            raise Retry("this member has no quorum")
         bag = self.context.lead(juju)
         made_at = int(time.time())
         try:
@@ -137,13 +154,15 @@ class SnapshotActions:
             raise NeedsOperator("wrong option " + "; ".join(map(str, juju.problems)))
         if not facts.engine.is_running:
             raise Retry(f"{juju.unit}, which leads, runs no member")
-        taken, place = self._save(facts, SCHEDULED_FOLDER)
-        proof = self.context.workload.verify_snapshot(wanted, juju.storage, taken.path)
+        workload = self.context.workload
+        taken, place = self._save(facts, UNVERIFIED_FOLDER)
+        workload.keep_snapshot(taken.path, UNVERIFIED_FOLDER, 1)
+        proof = workload.verify_snapshot(wanted, juju.storage, taken.path)
         problem = self._compare(facts, proof)
         if not problem:
             kept = juju.settings.snapshot_retention
-            self.context.workload.drop_snapshots(SCHEDULED_FOLDER, kept)
-            self._copy_scheduled(taken.path, kept, place)
+            archive = workload.keep_snapshot(taken.path, SCHEDULED_FOLDER, kept)
+            self._copy_scheduled(archive, kept, place)
         return problem
 
     def _copy_scheduled(self, archive: Path, kept: int, place: str) -> None:
@@ -152,8 +171,8 @@ class SnapshotActions:
             return
         folder = f"{choose_folder(self.context.charm)}/{SCHEDULED}"
         try:
-            store.put(archive, folder, read_snapshot_key(self.context.charm), place)
-            store.keep_newest(folder, kept)
+            snapshot_id = store.put(archive, folder, read_snapshot_key(self.context.charm), place)
+            store.keep_newest(snapshot_id, kept)
         except NeedsOperator as error:
             raise NeedsOperator(
                 f"it is on {self.context.charm.unit.name} only: {error}"

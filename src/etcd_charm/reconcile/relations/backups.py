@@ -35,7 +35,8 @@ KEY_OPTION: Final = "snapshot-key"
 
 AGAIN_S: Final = 3600
 """After a scheduled snapshot that failed: what was in its way may have gone."""
-
+LATE_S: Final = 120
+"""A timer fires up to a minute and a half after its time."""
 
 PATIENCE_S: Final = 120
 """A bucket that is away for less is no news."""
@@ -104,13 +105,31 @@ def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fa
         return replace(facts, bucket_problem=str(need))
 
 
-def repeat_failed(workload: Workload, facts: Facts) -> None:
-    """Retry the last scheduled snapshot if it failed some time ago."""
-    record = facts.snapshot
-    if record is None or not record.problem or not facts.settings.snapshot_schedule:
+def catch_up(workload: Workload, facts: Facts) -> None:
+    """Have the leader take a scheduled snapshot now, if there is none that the calendar asks for."""
+    if not facts.is_leader or facts.is_dying or not facts.settings.snapshot_schedule:
         return
-    if facts.is_leader and has_passed(AGAIN_S, record.taken_s, facts.now_s):
+    if facts.view is None or not facts.view.has_quorum or facts.restore or facts.rebuild:
+        return
+    if _is_snapshot_owed(workload, facts):
         workload.start_scheduled(facts.unit)
+
+
+def _is_snapshot_owed(workload: Workload, facts: Facts) -> bool:
+    """Whether the last one failed, went with its unit, or was not taken.
+
+    None is taken while the leader's machine is off, and before another unit leads.
+    """
+    record = facts.snapshot
+    if record is not None and record.problem:
+        return record.unit != facts.unit or has_passed(AGAIN_S, record.taken_s, facts.now_s)
+    if record is not None and (
+        record.unit not in facts.units_alive or record.taken_s > facts.now_s + AGAIN_S
+    ):
+        return True  # or its time is that of a clock that was ahead
+    calendar = facts.settings.snapshot_schedule
+    due_s = workload.find_scheduled(facts.unit, calendar, record.taken_s if record else 0)
+    return due_s is not None and facts.now_s >= due_s + LATE_S
 
 
 def read_snapshot_key(charm: ops.CharmBase) -> str:

@@ -29,7 +29,13 @@ from minio.commonconfig import CopySource
 from urllib3.util import create_urllib3_context
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED, Bucket, is_encrypted
+from etcd_charm.cluster.interfaces.buckets import (
+    CHANGES,
+    ENCRYPTED,
+    Bucket,
+    is_encrypted,
+    list_outdated,
+)
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcd_charm.workload.machine.http_proxy import find_proxy
@@ -259,10 +265,11 @@ class ObjectStore(SnapshotStore):
             for name in names:
                 client.remove_object(self._bucket.name, self._name(name))
 
-    def keep_newest(self, folder: str, kept: int) -> None:
-        for entry in self.list_snapshots(folder)[kept:]:
+    def keep_newest(self, newest_id: str, kept: int) -> None:
+        ids = (str(entry.path) for entry in self.list_snapshots(newest_id.rpartition("/")[0]))
+        for snapshot_id in list_outdated(ids, newest_id, kept):
             with self._connect() as client:
-                client.remove_object(self._bucket.name, self._name(str(entry.path)))
+                client.remove_object(self._bucket.name, self._name(snapshot_id))
 
     def get(self, snapshot_id: str, target: IO[bytes], key: str = "") -> None:
         """Write a snapshot to an open file, decrypted if its name says that it is encrypted.

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.interfaces.buckets import list_outdated
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
@@ -37,8 +38,9 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
     there before is renamed by its time.
     """
     owner = LOGIN_USER if host.user_exists(LOGIN_USER) else "root"
-    if not path.parent.is_dir():
-        host.ensure_directory(path.parent, mode=0o700, user=owner, group=owner)
+    for folder in reversed(path.parents):
+        if not folder.is_dir():
+            host.ensure_directory(folder, mode=0o700, user=owner, group=owner)
     with tempfile.TemporaryDirectory(dir=path.parent, prefix=".archive-") as directory:
         temporary = Path(directory) / path.name
         write(temporary)
@@ -215,3 +217,12 @@ def list_snapshots(target: Path) -> tuple[SnapshotEntry, ...]:
         )
         for path in found
     )
+
+
+def keep_snapshot(source: Path, target: Path, kept: int) -> Path:
+    """Move a snapshot into a folder, and delete older ones there but for so many; return its path."""
+    path = source.replace(target / source.name)
+    names = (entry.path.name for entry in list_snapshots(target))
+    for name in list_outdated(names, path.name, kept):
+        (target / name).unlink()
+    return path

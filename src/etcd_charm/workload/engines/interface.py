@@ -342,8 +342,8 @@ class SnapshotStore(Protocol):
     def list_snapshots(self, folder: str = "") -> tuple[SnapshotEntry, ...]:
         """Return the snapshots below a folder, the newest first; their paths are ids."""
 
-    def keep_newest(self, folder: str, kept: int) -> None:
-        """Delete all but the newest snapshots of a folder."""
+    def keep_newest(self, newest_id: str, kept: int) -> None:
+        """Delete older snapshots in the folder of a new one, so that it is the last of so many."""
 
     def find_problem(self) -> str:
         """Return what would keep a snapshot from the bucket, after one small question."""
@@ -521,8 +521,8 @@ class Workload(OptionsHere, Protocol):
     def verify_snapshot(self, wanted: Wanted, storage: Path | None, source: Path) -> Proof:
         """Start a throw-away member on a snapshot; return what it says of its data."""
 
-    def drop_snapshots(self, target: Path, kept: int) -> None:
-        """Delete all but the newest snapshots in a folder."""
+    def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
+        """Make a new snapshot the last of so many in a folder; return its path there."""
 
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
         """Return the snapshots in a folder, the newest first."""
@@ -544,6 +544,9 @@ class Workload(OptionsHere, Protocol):
 
     def replay_changes(self, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
         """Make a later snapshot from one and the changes after it, next to the changes."""
+
+    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
+        """Return when a snapshot is due next after a time, and since this unit has the calendar."""
 
     def start_scheduled(self, unit: str) -> None:
         """Have a scheduled snapshot taken after this hook."""
