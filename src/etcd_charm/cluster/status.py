@@ -126,10 +126,21 @@ def describe(facts: Facts, plan: Plan) -> Report:
         return Report(health.level, f"{own}; {health.message}") if own else health
     if facts.member.is_learner:
         return Report(Level.WAITING, _describe_learner(facts.member, view))
+    if view.standby is not None and view.standby.phase == "copying":
+        return describe_standby(view.standby, "")  # it serves no reads either
     prefix = "(leader) " if facts.is_leader else ""
     notes = "".join(f", {note}" for note in list_notes(facts))
     joining = f", {len(view.learners)} joining" if view.learners else ""
     return Report(Level.ACTIVE, f"{prefix}{health.message}{joining}{notes}")
+
+
+def describe_service(facts: Facts, plan: Plan) -> Report:
+    """Return what the action `health` says: a standby is only healthy while it follows."""
+    own = describe(facts, plan)
+    if own.level is not Level.ACTIVE or facts.view is None or facts.view.standby is None:
+        return own
+    part = describe_standby(facts.view.standby, f"juju run {facts.unit} promote force=true")
+    return own if part.level is Level.ACTIVE else part
 
 
 def _describe_cluster(view: ClusterView) -> Report:

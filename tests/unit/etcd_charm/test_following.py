@@ -12,7 +12,13 @@ from cryptography.hazmat.primitives import serialization
 from etcd_charm.cluster.facts import StandbyView
 from etcd_charm.cluster.interfaces.access import GUARDED, UNKNOWN, decide_access
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, describe, describe_app, describe_standby
+from etcd_charm.cluster.status import (
+    Level,
+    describe,
+    describe_app,
+    describe_service,
+    describe_standby,
+)
 from etcd_charm.cluster.steps import Plan, RestartMember, WokenBy
 from etcd_charm.reconcile.relations.bags import Issued, encode_issued
 from etcd_charm.reconcile.relations.following import decode_followed
@@ -25,6 +31,7 @@ from tests.unit.etcd_charm.test_decisions import member
 from tests.unit.etcd_charm.test_decisions import view as view_of
 from tests.unit.etcd_charm.test_options import render
 from tests.unit.etcd_charm.test_reconcile_hooks import with_app
+from tests.unit.etcd_charm.test_status import healthy
 from tests.unit.etcd_charm.test_workload_files import NOW, authorities, make_wanted, paths
 
 __all__ = ["authorities", "paths"]
@@ -129,6 +136,11 @@ def test_the_status_says_how_far_a_standby_is(view, level, text):
     shown = describe_app(facts, Plan())
     assert shown is not None
     assert shown.level is level
+    running = healthy(1)
+    running = replace(running, view=replace(running.view, standby=view))
+    assert describe_service(running, Plan()).level is level
+    serves_reads = view.phase in ("following", "handing-over")
+    assert (describe(running, Plan()).level is Level.ACTIVE) is serves_reads
     assert text in shown.message
 
 

@@ -110,7 +110,7 @@ class Actions:
     def _check_health(self, event: ops.ActionEvent) -> None:
         juju, facts = self.context.observe()
         self.context.reconciler.keep_look(juju, facts)
-        report = status.describe(facts, decide(facts))
+        report = status.describe_service(facts, decide(facts))
         lines = []
         full = set(map(name_member, facts.bad_disks))
         for member in facts.view.members if facts.view else ():
