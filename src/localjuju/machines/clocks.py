@@ -33,8 +33,8 @@ def shift(root: Path, call: Call, offset: str) -> None:
 
 def right(root: Path, call: Call) -> None:
     """Let the machine see the true time again."""
-    if (root / OFFSET).exists():
-        call(["systemctl", "unset-environment", *environment(root)])
+    if names := environment(root):
+        call(["systemctl", "unset-environment", *names])
         (root / OFFSET).write_text("+0\n")
 
 

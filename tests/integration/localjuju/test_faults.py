@@ -162,6 +162,7 @@ def test_a_clock_that_is_wrong(harbour: jubilant.Juju) -> None:
     assert -3610 < ahead("barge/0") < -3590
     harbour.cli("fault", "heal", "barge/0")
     assert abs(ahead("barge/0")) < 5
+    harbour.cli("fault", "heal", "barge/0")  # as after any later fault
 
 
 def test_a_frozen_machine_stands_still(harbour: jubilant.Juju) -> None:
