@@ -295,6 +295,8 @@ class Machine:
         self._index = index
         self._is_answered = local
         self._term = term
+        if self.kv.refusal is not None:
+            self.note_standby()  # see ``await_copy``: first, as all have to choose the same way
         apply = self._apply_guarded if self.is_guarded else self._apply_one
         return [apply(command) for command in commands]
 
@@ -309,8 +311,6 @@ class Machine:
             refused = refuse_command(self.standby, command, self.tree.index)
             if refused is not None:
                 return refused
-        elif self.kv.refusal is not None:
-            self.note_standby()  # see ``await_copy``
         kind = command[0]
         v2_auth = self.v2_auth
         if kind == CommandKind.V2_CHECKED:

@@ -16,8 +16,12 @@ from etcdwire.messages import (
     RangeRequest,
     RangeResponse,
 )
+from etcdwire.messages_auth import AuthRoleAddRequest
 from etcdwire.own_services import standby as sm
+from etcdwire.protobuf import encode
 from raftkv.api.host import Waiter
+from raftkv.auth.state import AuthOp
+from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.members.levels import FIRST_LEVEL, STANDBYS
 from raftkv.replica.state.standby import (
     Phase,
@@ -31,7 +35,7 @@ from raftkv.server.following.part import HAND_OVER_S, Following
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
-from raftkv.values import Index, Member, MemberId, Membership
+from raftkv.values import Index, Member, MemberId, Membership, Term
 from raftkvctl.cluster.standby import _describe
 from tests.kit.one_member import OneMember
 
@@ -137,6 +141,17 @@ def test_a_new_cluster_that_is_to_follow_does_not_say_that_there_are_no_keys() -
     host.must("Put", PutRequest(b"k"), PutResponse)  # through a member that does not know
     part.tick()
     assert host.must("Range", RangeRequest(b"k"), RangeResponse).count == 1
+
+
+def test_a_member_that_awaits_a_copy_applies_an_entry_as_the_others_do() -> None:
+    """Only it knows of that, and only since its last tick."""
+    role = bytes((CommandKind.AUTH, AuthOp.ROLE_ADD)) + encode(AuthRoleAddRequest("r"))
+    entry = (encode_standby(StandbyCommand(StandbyOp.BEGIN)), role)
+    one, other = Host().machine, Host().machine
+    one.await_copy()
+    for machine in (one, other):
+        machine.apply(Index(11), Term(2), entry, False)
+    assert (one.chain, one.auth.roles) == (other.chain, other.auth.roles)
 
 
 def test_a_standby_says_that_its_leader_does_not_follow() -> None:
