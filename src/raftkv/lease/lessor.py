@@ -135,22 +135,28 @@ class Lessor:
         )
         self.changed.append(lease.lease_id)
 
-    def expire(self, lease_ids: Iterable[int], delete: Callable[[list[bytes]], None]) -> None:
-        """End leases whose time is over; ``delete`` deletes keys as one revision.
+    def expire(
+        self, lease_ids: Iterable[int], delete: Callable[[list[bytes]], None]
+    ) -> list[bytes]:
+        """End leases whose time is over; ``delete`` deletes keys as one revision. Returns all of these.
 
         A lease with more than ``KEYS_PER_REVISION`` keys loses them in several revisions, each by
         an entry of its own, so that no other request waits for all of them.
         """
+        deleted: list[bytes] = []
         for lease_id in lease_ids:
             lease = self.leases.get(lease_id)
             if lease is None:
                 continue
-            if len(lease.keys) > limits.KEYS_PER_REVISION:
-                delete(sorted(lease.keys)[: limits.KEYS_PER_REVISION])
+            has_more = len(lease.keys) > limits.KEYS_PER_REVISION
+            keys = sorted(lease.keys)[: limits.KEYS_PER_REVISION]
+            delete(keys)
+            deleted += keys
+            if has_more:
                 self.begin_end(lease)
             else:
-                delete(sorted(lease.keys))
                 self.remove(lease)
+        return deleted
 
     def is_void(self, proposed_in: int, applied_in: int) -> bool:
         """Whether an entry that rests on a leader's clock is that of a leader of before.

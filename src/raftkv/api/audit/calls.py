@@ -225,20 +225,17 @@ class _AuditedReply:
 class AuditedExpiry:
     """Leases that this leader lets end (``host.Waiter``): their keys are deleted without a request."""
 
-    def __init__(self, host: Host, sink: AuditSink, command: bytes) -> None:
+    def __init__(self, sink: AuditSink, command: bytes) -> None:
         self._sink = sink
         self._leases = decode_lease_expire(command)[1]
-        known = host.machine.lessor.leases
-        self._keys = [
-            key for one in self._leases if one in known for key in sorted(known[one].keys)
-        ]
 
     def applied(self, result: object) -> None:
-        """They have ended."""
-        del result
+        """They have ended, or lost some of their keys; unless the cluster refused that."""
+        if not isinstance(result, list):
+            return
         text = " ".join(map(str, self._leases)).encode()
         ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
-        ended.leased = self._keys
+        ended.leased = result
         self._sink.note(ended)
 
     def ready(self) -> None:

@@ -574,8 +574,10 @@ class Machine:
         self._note_guards()
         return self.kv.revision, b"\1" if concerned else b""
 
-    def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | None:
+    def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | list[bytes] | None:
+        """The result of an expiry is the keys that it deleted, or None if it is void."""
         lessor = self.lessor
+        deleted: list[bytes] | None = None
         if kind == CommandKind.LEASE_GRANT:
             lessor.grant(*decode_grant(data))
         elif kind == CommandKind.LEASE_REVOKE:
@@ -587,14 +589,14 @@ class Machine:
         elif kind == CommandKind.LEASE_EXPIRE:
             term, lease_ids = decode_lease_expire(data)
             if not lessor.is_void(term, self._term):
-                lessor.expire(lease_ids, self._delete_keys)
+                deleted = lessor.expire(lease_ids, self._delete_keys)
         else:
             term, left = decode_checkpoint(data)
             if not lessor.is_void(term, self._term):
                 for lease_id, left_s in left:
                     lessor.checkpoint(lease_id, left_s)
         self._chain_other(data, len(lessor.leases))
-        return self.kv.revision, b""
+        return deleted if kind == CommandKind.LEASE_EXPIRE else (self.kv.revision, b"")
 
     @property
     def known_ms(self) -> int:

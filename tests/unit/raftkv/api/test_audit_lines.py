@@ -11,6 +11,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from raftkv.api import gateway
+from raftkv.api.audit.calls import AuditedExpiry
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
     NO_SENDER,
@@ -23,6 +24,7 @@ from raftkv.api.audit.lines import (
 from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import UNARY
+from raftkv.replica.codecs.commands import encode_lease_expire
 from tests.kit.one_member import OneMember
 
 KV = b"/etcdserverpb.KV/"
@@ -158,6 +160,21 @@ def test_a_revoked_lease_names_the_keys_that_it_took(host: OneMember) -> None:
     *_, last = host.audit.lines()
     assert last["leases"] == ["00000000000000ab"]
     assert last["changes"] == [{"method": "DeleteRange", "key_base64": "/w=="}]
+
+
+def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember) -> None:
+    host.must("LeaseGrant", m.LeaseGrantRequest(60, 7), m.LeaseGrantResponse)
+    keys = [b"%04d" % number for number in range(2500)]
+    for key in (b"moved", *keys[1:]):
+        host.must("Put", m.PutRequest(key, b"", 7), m.PutResponse)
+    void, due = (encode_lease_expire(term, [7]) for term in (host.term + 1, host.term))
+    proposed = [(one, AuditedExpiry(host.audit, one)) for one in (void, due, due, due)]
+    host.must("Put", m.PutRequest(b"moved"), m.PutResponse)
+    host.must("Put", m.PutRequest(keys[0], b"", 7), m.PutResponse)
+    for command, waiter in proposed:
+        waiter.applied(host.apply(command))
+    lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
+    assert [change["key"].encode() for line in lines for change in line["changes"]] == keys
 
 
 def test_v2_changes_are_logged(host: OneMember) -> None:
