@@ -198,6 +198,13 @@ def test_the_lag_counts_from_the_last_time_that_all_was_there() -> None:
     assert progress.lag_s(110.0, revision=20) == 6.0
 
 
+def test_revisions_that_a_restore_took_back_are_not_waited_for() -> None:
+    progress = Progress(now_s=100.0)
+    progress.note(101.0, 200)
+    progress.note(102.0, 150)
+    assert progress.lag_s(102.5, revision=150) == 0
+
+
 @pytest.mark.parametrize(
     ("flags", "problem"),
     [
