@@ -163,6 +163,8 @@ def find_end(path: Path, continuation: Continuation) -> int:
     """
     newest: Row = (0, b"")
     try:
+        if database_bytes(path) < path.stat().st_size:  # a copied database has no hash
+            check_hash(path)
         with Database(path, database_bytes(path)) as database:
             for last in deque(database.rows(etcd_form.KEY), 1):
                 raw, row = etcd_form.import_row(*last)

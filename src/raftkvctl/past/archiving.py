@@ -138,7 +138,7 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
         try:
             revision = find_end(path, wanted)
         except UsageError as error:
-            lines.append(f"{path}: {error}")
+            lines.append(f"{path}: {str(error).removeprefix(f'{path}: ')}")
         else:
             reaching.append(str(path))
             lines.append(f"{path}: revision {revision}, reaches the end, {wanted.revision}")

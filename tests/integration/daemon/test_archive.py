@@ -268,6 +268,16 @@ def test_a_missing_segment_is_named_with_the_last_revision(
     assert done.returncode == 0
 
 
+def test_a_snapshot_that_a_restore_refuses_does_not_reach_the_end(
+    archived: Archived, tmp_path: Path
+) -> None:
+    rotten, whole = tmp_path / "rotten.db", archived.snapshot.read_bytes()
+    rotten.write_bytes(whole[:-40] + bytes([whole[-40] ^ 1]) + whole[-39:])
+    done = run_control("archive", str(archived.changes), "--verify", str(rotten))
+    assert done.returncode == 1
+    assert f"\n{rotten}: the hash does not match" in done.stdout
+
+
 def _span(path: Path) -> Span:
     first, last = path.stem.split("-")
     return Span(int(first), int(last))
