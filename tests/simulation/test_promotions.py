@@ -47,6 +47,7 @@ from tests.kit.one_member import OneMember
 
 SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 150
 MUTANT_SEEDS = 300
+RIVAL = etcd_stop.make_mark(4, ["http://c"], 0)
 STEPS = 40
 DEPTH_MAX = 2
 """So many things happen within each other; without a limit some seeds never end."""
@@ -168,6 +169,7 @@ class PrimaryClient(Client):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
         rivalry = 0.2 if path.endswith((b"/Alarm", b"/HandOver")) else 0
         world.pause(rivalry)
+        world.primary = next(world.answering, world.primary)
         answer = world.primary.ask(path, request, response)
         world.pause(rivalry)
         world.happen(self.standby)
@@ -283,6 +285,8 @@ class World:
         self.now_s = 1000.0
         self.is_etcd = self.chance.random() < 0.5
         self.primary = Cluster(1, self.chance)
+        self.answering: Iterator[Cluster] = iter(())
+        """Who is at the primary's address for each of the next calls; the last one stays."""
         self.part = Following(cast(Any, self.primary), lambda: self.now_s)
         other = self.chance.choice([2, 3])  # founded with the default peer URL, both have one ID
         self.standbys = [Standby(self, 2, "a"), Standby(self, other, "b")]
@@ -340,9 +344,21 @@ class World:
             return
         self.depth += 1
         try:
+            self.interfere()
             self.choose(caller)
         finally:
             self.depth -= 1
+
+    def interfere(self) -> None:
+        """A third standby tries to stop an etcd that is stopped already, and gives up soon."""
+        is_there = (RIVAL, etcd_stop.ALARM) in self.primary.machine.alarms.active
+        if self.primary.machine.alarms.active and self.chance.random() < (
+            0.4 if is_there else 0.15
+        ):
+            self.set_rival(m.AlarmAction.DEACTIVATE if is_there else m.AlarmAction.ACTIVATE)
+
+    def set_rival(self, action: m.AlarmAction) -> None:
+        self.primary.must("Alarm", m.AlarmRequest(action, RIVAL, etcd_stop.ALARM), m.AlarmResponse)
 
     def choose(self, caller: Standby) -> None:
         """One thing of many. Most promotions have to come as far as their last steps."""
@@ -419,6 +435,7 @@ class World:
     def settle(self) -> None:
         """Nobody dies any more."""
         self.is_quiet = True
+        self.set_rival(m.AlarmAction.DEACTIVATE)
         while self.paused:
             self.paused.pop().resume()
         for standby in self.standbys * 2:
@@ -518,6 +535,29 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     standby.promote()
     assert "the primary goes on: meanwhile this standby" in heard[0]
     assert primary.machine.standby.phase == Phase.PRIMARY
+
+
+@pytest.mark.parametrize(("cluster_id", "writes"), [(1, 0), (9, 5)], ids=["emptied", "another"])
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_a_stranger_at_the_primary_s_address_takes_no_lease_away(
+    cluster_id: int, writes: int, clocks: Callable[[World], None], *, is_whole: bool
+) -> None:
+    """It comes before each call of a look in turn."""
+    for calls_before in range(20):
+        world = World(0)
+        clocks(world)
+        world.is_quiet, world.is_etcd = True, False
+        standby, stranger = world.standbys[1], Cluster(cluster_id, world.chance)
+        for _ in range(writes):
+            stranger.must("Put", m.PutRequest(b"k"), m.PutResponse)
+        world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
+        world.primary.must("LeaseGrant", m.LeaseGrantRequest(600, 5), m.LeaseGrantResponse)
+        standby.follow()
+        standby.look()
+        world.answering = iter([world.primary] * calls_before + [stranger])
+        standby.guard(partial(standby.lookout.look, is_whole=is_whole))
+        assert list(standby.cluster.machine.lessor.leases) == [5], calls_before
+    assert world.primary is not stranger, "a look has more calls than were tried"
 
 
 def let_deletions_pass(monkeypatch: pytest.MonkeyPatch) -> None:

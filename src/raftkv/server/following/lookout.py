@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
+from etcdwire.messages import ResponseHeader
 from kvclient import KvClientError
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
@@ -53,6 +54,7 @@ NO_SUCCESSOR: Final = (
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
 )
+FOREIGN: Final = "the cluster that answers is not the one that was copied, or has lost revisions"
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -66,6 +68,8 @@ class _Here:
     is_standby: bool
     is_following: bool
     """Whether its copy is complete."""
+    source_id: int
+    revision: int
     compact_revision: int
     leases: dict[int, int]
     """Seconds by lease."""
@@ -112,11 +116,11 @@ class Lookout(threading.Thread):
         """Ask once, and replicate what is new: all of it, or some leases, and users now and then.
 
         Raises:
-            NotAppliedError: all was wanted, and another standby takes over.
+            NotAppliedError: all was wanted, and another standby takes over; or see ``_ask_primary``.
         """
         source, asked_at_s = self.source, time.monotonic()
-        header = source.read_header()
         here = ask_loop(self._host, self._read_here)
+        header = self._ask_primary(here)
         if here.is_standby and self._has_taken_over(here, header.revision):
             return
         retirement = self._progress.retirement
@@ -131,10 +135,23 @@ class Lookout(threading.Thread):
             with self._progress.turn:
                 self._bring_rest(is_whole=is_whole)
 
+    def _ask_primary(self, here: _Here) -> ResponseHeader:
+        """The header of a linearizable read, by a member that has all that was here before.
+
+        Raises:
+            NotAppliedError: it has not. Its users and leases do not belong to the keys that are here.
+        """
+        header = self.source.read_header()
+        is_same = header.cluster_id == here.source_id and header.revision >= here.revision
+        if here.is_following and not is_same:
+            self.source.client.next_endpoint()  # perhaps only this member began anew
+            raise NotAppliedError(FOREIGN)
+        return header
+
     def _bring_rest(self, *, is_whole: bool) -> None:
         """Replicate what comes with no change of a key: compactions, leases and users."""
         source, here = self.source, ask_loop(self._host, self._read_here)
-        source.read_header()  # from now on this member of the primary has all that is here
+        self._ask_primary(here)  # from now on this member of the primary has all that is here
         command = StandbyCommand(StandbyOp.ROWS, here.number)
         compacted = source.find_compacted(here.compact_revision)
         if compacted > here.compact_revision:
@@ -152,6 +169,7 @@ class Lookout(threading.Thread):
                 self._spool.unlink()
             self._rest_at_s = time.monotonic() + REST_EVERY_S
         if command != StandbyCommand(StandbyOp.ROWS, here.number):
+            self._ask_primary(here)  # another cluster may have answered since
             proposals.submit(encode_standby(command))
             proposals.finish()
 
@@ -243,6 +261,8 @@ class Lookout(threading.Thread):
             machine.standby.number,
             phase in (Phase.COPYING, Phase.FOLLOWING),
             phase == Phase.FOLLOWING,
+            machine.standby.source_id,
+            machine.kv.revision,
             machine.kv.compact_revision,
             leases,
             AuthState.load(machine.auth.rows()),

@@ -1,0 +1,59 @@
+"""A standby, and an archiver, whose primary comes back without its data or with older data."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from kvclient import Client
+from tests.integration.daemon.test_standby import standby_of
+from tests.kit.servers import Cluster
+from tests.kit.waiting import wait_for
+
+ROOT = {"username": "root", "password": "secret"}
+
+
+@contextmanager
+def guarded_pair(engine: str, folder: Path) -> Iterator[tuple[Cluster, Cluster]]:
+    """A primary that asks for users, and a standby that has its key, its user and its lease."""
+    (folder / "primary").mkdir()
+    (folder / "password").write_text("secret")
+    flags = ("--follow-user=root", f"--follow-password-file={folder / 'password'}")
+    with Cluster(engine, folder / "primary") as primary:
+        with primary.client() as source:
+            source.put("a", "1")
+            source.lease_grant(900, lease_id=5)
+            source.user_add("root", "secret")
+            source.user_grant_role("root", "root")
+            source.auth_enable()
+        with standby_of(primary, folder / "standby", 1, *flags) as standby:
+            wait_for(lambda: read(standby) == b"1", 20, "it is filled")
+            yield primary, standby
+
+
+def read(standby: Cluster) -> bytes | None:
+    with standby.client(**ROOT) as client:
+        return client.get("a")
+
+
+def lose_data(primary: Cluster) -> None:
+    primary.kill()
+    shutil.rmtree(primary.directory / primary.members[0].name)
+
+
+def wait_told(client: Client, text: str) -> None:
+    wait_for(lambda: any(text in one for one in client.status().errors), 20, f"it says {text}")
+
+
+def test_users_and_leases_stay_with_the_keys_beside_an_emptied_primary(tmp_path: Path) -> None:
+    with guarded_pair("raftkv", tmp_path) as (primary, standby), standby.client(**ROOT) as client:
+        lose_data(primary)
+        primary.start_members()
+        asked = 'grpc_server_started_total{grpc_method="Range"[^}]*}'
+        wait_told(client, "primary is empty")
+        # Users are asked for every ten seconds, and these reads take longer.
+        wait_for(lambda: primary.members[0].read_metric(asked) > 20, 60, "it has looked there")
+        assert client.auth_status().enabled
+        assert (client.user_list(), client.lease_list()) == (("root",), (5,))
