@@ -158,8 +158,15 @@ class Following:
                     self._is_over.wait(PAUSE_S)
                     if self._measure_wait() <= 0:  # nobody knows whether the cluster comes back
                         self._finish()
+                    self._renew_login()
         finally:
             self._finish()
+
+    def _renew_login(self) -> None:
+        """An etcd that was restored gives no answer to a token from before. No segment waits for this."""
+        if self._collector.wait_s is None and not self._is_over.is_set():
+            with contextlib.suppress(Unavailable):
+                self._client.log_in_again()
 
     def _look(self) -> None:
         """Ask for what changes do not say: when they were there, and how long leases are granted for."""

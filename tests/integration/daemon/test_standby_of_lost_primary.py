@@ -7,8 +7,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from kvclient import Client
+from kvclient.archive.folder import list_spans
+from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_of
+from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
@@ -57,3 +62,25 @@ def test_users_and_leases_stay_with_the_keys_beside_an_emptied_primary(tmp_path:
         wait_for(lambda: primary.members[0].read_metric(asked) > 20, 60, "it has looked there")
         assert client.auth_status().enabled
         assert (client.user_list(), client.lease_list()) == (("root",), (5,))
+
+
+@pytest.mark.parametrize("engine", [engine("etcd"), engine("newest")])
+def test_a_token_from_before_keeps_nobody_waiting_for_an_etcd(engine: str, tmp_path: Path) -> None:
+    """Its log is shorter now, as after a restore, and it waits for the entry that a token names."""
+    with guarded_pair(engine, tmp_path) as (primary, standby), standby.client(**ROOT) as client:
+        with primary.client(**ROOT) as source:
+            standby.kill()  # it logs in again, with a later entry
+            last = [source.put("a", "1") for _ in range(50)][-1]
+        standby.start_members()
+        wait_for(lambda: client.status().revision == last, 20, "it follows again")
+        changes = tmp_path / "changes"
+        archiver = start_archive(primary.endpoints, changes, "--user=root:secret", "--rev=2")
+        try:
+            wait_for(lambda: list_spans(changes), 20, "it has archived")
+            lose_data(primary)
+            primary.start_members()
+            wait_told(client, "primary is empty")
+            assert "it was restored" in archiver.communicate(timeout=120)[1]
+        finally:
+            archiver.kill()
+            archiver.communicate()

@@ -66,10 +66,14 @@ class Source:
         self._connection: Connection | None = None
 
     def recover(self, error: Exception) -> None:
-        """Make ready for another attempt after an error."""
+        """Make ready for another attempt after an error.
+
+        Perhaps users were asked for only since we came. And an etcd that was restored gives no answer to
+        a token from before: it waits for the entry that the token names.
+        """
         if isinstance(error, Unavailable):
             self.client.next_endpoint()
-        elif isinstance(error, RequestError):  # perhaps users were asked for only since we came
+        if isinstance(error, Unavailable | RequestError):
             with contextlib.suppress(KvClientError):
                 self.client.log_in_again()
 
