@@ -12,7 +12,7 @@ import pytest
 from kvclient import Client
 from kvclient.archive.folder import list_spans
 from tests.integration.daemon.test_archive import start_archive
-from tests.integration.daemon.test_standby import standby_of
+from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
@@ -62,6 +62,25 @@ def test_users_and_leases_stay_with_the_keys_beside_an_emptied_primary(tmp_path:
         wait_for(lambda: primary.members[0].read_metric(asked) > 20, 60, "it has looked there")
         assert client.auth_status().enabled
         assert (client.user_list(), client.lease_list()) == (("root",), (5,))
+
+
+def test_the_first_writes_to_an_emptied_primary_cost_the_standby_nothing(tmp_path: Path) -> None:
+    (tmp_path / "primary").mkdir()
+    with Cluster("raftkv", tmp_path / "primary") as primary, primary.client() as source:
+        for number in range(20):
+            source.put("a", str(number))
+        with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
+            wait_equal(client, source)
+            lose_data(primary)
+            primary.start_members()
+            with primary.client() as anew:
+                anew.put("heartbeat", "1")
+                wait_told(client, "no more than half")
+                assert standby_command(standby, "promote") == 1
+                assert standby_command(standby, "promote", "--force") == 0
+                assert client.get("a") == b"19"
+                assert standby_command(standby, "retire") == 0
+                wait_equal(client, anew)
 
 
 @pytest.mark.parametrize("engine", [engine("etcd"), engine("newest")])

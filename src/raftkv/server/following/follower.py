@@ -22,7 +22,7 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.server.following.backlog import Backlog
 from raftkv.server.following.calls import takes_writes
-from raftkv.server.following.course import Copy, Course, NewCopyNeeded, Standing
+from raftkv.server.following.course import Copy, Course, NewCopyNeeded, Standing, find_loss
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, Proposals, ask_loop
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
@@ -120,8 +120,9 @@ class Follower(threading.Thread):
             reason = str(found)
         else:
             return
-        if header.revision <= 1 < standing.revision:  # perhaps somebody lost its data
-            raise NotAppliedError("the primary is empty: what is here stays until it has data")
+        loss = find_loss(standing, header.revision, ",".join(self._settings.endpoints))
+        if loss:
+            raise NotAppliedError(loss)
         if standing.state.phase == Phase.RETIRED and not takes_writes(source.client):
             raise NotAppliedError("the cluster to follow takes no writes itself yet")
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(

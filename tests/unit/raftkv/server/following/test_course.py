@@ -11,7 +11,7 @@ from etcdwire.hot import encode_key_value, encode_tombstone
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyState
-from raftkv.server.following.course import Course, NewCopyNeeded, Standing
+from raftkv.server.following.course import Course, NewCopyNeeded, Standing, find_loss
 
 SOURCE = 7
 
@@ -71,3 +71,13 @@ def test_a_revision_of_many_rows_is_compared_in_linear_time() -> None:
     began = time.process_time()
     assert revisions(list(made.take(SOURCE, [*rows, put(6)]))) == [6]
     assert time.process_time() - began < 2, "60,000 times 60,000 comparisons take a minute"
+
+
+def test_a_primary_that_lost_most_revisions_is_copied_only_on_request() -> None:
+    following = Standing(StandbyState(Phase.FOLLOWING, other="http://p"), 100)
+    assert "half" in find_loss(following, 50, "http://p")
+    assert not find_loss(following, 51, "http://p")
+    assert not find_loss(following, 2, "http://another")
+    retired = Standing(StandbyState(Phase.RETIRED, other="http://p"), 100)
+    assert not find_loss(retired, 2, "http://p")
+    assert "empty" in find_loss(retired, 1, "http://another")
