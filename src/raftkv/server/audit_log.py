@@ -7,6 +7,7 @@ use costs more.
 from __future__ import annotations
 
 import calendar
+import contextlib
 import glob
 import logging
 import os
@@ -72,18 +73,28 @@ class AuditLog(threading.Thread):
         """Counted on the loop's thread."""
         self._taken_bytes = self._reported = 0
         """Counted on this thread."""
-        self._unwritten = b""
+        self._unwritten = b"\n" if self._ends_within_line() else b""
         """Lines that the disk did not take yet."""
         self._is_awake = False
         self._has_work = threading.Event()
         self._is_stopping = threading.Event()
         self._is_moved = False
         self._has_failed = False
+        self._is_overfull = False
 
     def _open(self) -> int:
         if self._path == "stderr":
             return os.dup(2)
         return os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+
+    def _ends_within_line(self) -> bool:
+        """As after a power cut: the next line is not to be lost with that one."""
+        status = os.fstat(self._file)
+        if self._path == "stderr" or not (stat.S_ISREG(status.st_mode) and status.st_size):
+            return False
+        with contextlib.suppress(OSError), Path(self._path).open("rb") as file:
+            return os.pread(file.fileno(), 1, status.st_size - 1) != b"\n"
+        return False
 
     def begin(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
         """Write from now on; ``call_soon`` is the loop's."""
@@ -152,30 +163,39 @@ class AuditLog(threading.Thread):
 
     def _reopen(self) -> None:
         try:
-            file = self._open()
+            self._change_file()
         except OSError as error:
             _LOG.error("cannot reopen the audit log, it goes on in the old file: %s", error)
-            return
+
+    def _change_file(self) -> None:
+        file = self._open()
         os.close(self._file)
         self._file = file
 
     def _move_full(self, size: int) -> None:
-        """Go on in a new file once this one is full, and delete the oldest."""
+        """Go on in a new file once this one is full. What fails is tried again after the next lines."""
         if not 0 < self._size_max <= size or self._path == "stderr":
             return
-        path = Path(self._path)
         try:
-            former = sorted(path.parent.glob(f"{glob.escape(path.name)}-????????T??????Z-???"))
-            last = former[-1].name.removeprefix(f"{path.name}-") if former else ""
-            former.append(path.with_name(f"{path.name}-{next_place(last, time.time())}"))
-            path.rename(former[-1])
-            for one in former[: max(len(former) - self._former_max, 0)]:
-                one.unlink()
+            self._set_aside(Path(self._path))
+            self._change_file()
         except OSError as error:
-            _LOG.error("cannot limit the size of the audit log: %s", error)
-            self._size_max = 0  # until the next start: this would be said for each line
+            if not self._is_overfull:
+                _LOG.error("cannot limit the size of the audit log for now: %s", error)
+            self._is_overfull = True
+        else:
+            self._is_overfull = False
+
+    def _set_aside(self, path: Path) -> None:
+        """Rename the file, unless it was moved or deleted before; and delete the oldest."""
+        if not (path.exists() and os.path.samestat(path.stat(), os.fstat(self._file))):
             return
-        self._reopen()
+        former = sorted(path.parent.glob(f"{glob.escape(path.name)}-????????T??????Z-???"))
+        last = former[-1].name.removeprefix(f"{path.name}-") if former else ""
+        former.append(path.with_name(f"{path.name}-{next_place(last, time.time())}"))
+        path.rename(former[-1])
+        for one in former[: max(len(former) - self._former_max, 0)]:
+            one.unlink(missing_ok=True)
 
     def _write_all(self) -> bool:
         """Write what waits; False when the disk does not take it now."""

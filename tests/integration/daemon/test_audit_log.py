@@ -6,6 +6,7 @@ import gzip
 import json
 import os
 import re
+import resource
 import signal
 import subprocess
 import sys
@@ -117,6 +118,38 @@ def test_its_files_are_bounded_at_any_rate(tmp_path: Path) -> None:
         kept = names()
         assert 2 < len(kept) < len(keys)
         assert kept == keys[-len(kept) :], "the newest are there"
+
+
+@pytest.mark.parametrize("mishap", ["moved", "no files"])
+def test_the_bound_outlasts_a_mishap(mishap: str, tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    flags = (f"--audit-log={file}", "--audit-log-maxsize=1")
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
+        client.put("first", "")
+        process = cluster.members[0].process
+        assert process is not None
+        limits = resource.prlimit(process.pid, resource.RLIMIT_NOFILE)
+        if mishap == "moved":  # and nobody sends SIGHUP
+            file.rename(tmp_path / "elsewhere")
+        else:
+            resource.prlimit(process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        client.put("x" * 1_100_000, "")
+        if mishap == "no files":
+            log = cluster.members[0].log
+            wait_for(lambda: "cannot limit the size" in log.read_text(), 10, "it has tried")
+            resource.prlimit(process.pid, resource.RLIMIT_NOFILE, limits)
+            client.put("next", "")
+        wait_for(lambda: file.exists() and not file.stat().st_size, 10, "a new file is begun")
+
+
+def test_half_a_line_takes_no_other_with_it(tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    file.write_text('{"time":"2026-')
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        with cluster.client() as client:
+            client.put("first", "")
+        assert cluster.members[0].stop() == 0
+    assert json.loads(file.read_text().splitlines()[-1])["key"] == "first"
 
 
 def test_keys_of_version_2_leave_a_line_when_they_expire(tmp_path: Path) -> None:
