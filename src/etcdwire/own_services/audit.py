@@ -38,3 +38,5 @@ class AuditResponse(Message):
     next_offset: int = of(5, "int64")
     damaged: str = of(6, "string")
     """The name of a file of which only a part could be read."""
+    dropped: int = of(7, "int64")
+    """Requests that were not logged, as lines of this piece say since the time that was asked for."""

@@ -136,6 +136,10 @@ class AuditFound(Protocol):
     def damaged(self) -> str:
         """The name of a file of which only a part could be read."""
 
+    @property
+    def dropped(self) -> int:
+        """How many requests it says were not logged."""
+
 
 class Host(Protocol):
     """The member as its API sees it."""

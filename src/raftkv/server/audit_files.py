@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, cast
 
 from etcdwire.data_classes import frozen
-from raftkv.api.audit.search import Range, find_changes
+from raftkv.api.audit.search import Range, count_dropped, find_changes
 
 PIECE_BYTES: Final = 8 << 20
 """Looked through at a time, in some 50 ms."""
@@ -26,6 +26,7 @@ class Found:
     next_file_id: int = 0
     next_offset: int = 0
     damaged: str = ""
+    dropped: int = 0
 
 
 class RotatedError(OSError):
@@ -60,11 +61,11 @@ class AuditFiles:
             text, is_damaged = _read_piece(path, offset)
         except FileNotFoundError:
             raise RotatedError from None
-        lines = find_changes(text, wanted)
+        lines, dropped = find_changes(text, wanted), count_dropped(text, since_ms)
         if text and not is_damaged:
-            return Found(lines, number, offset + len(text))
+            return Found(lines, number, offset + len(text), dropped=dropped)
         following = (files[place + 1][0], 0) if place + 1 < len(files) else (0, 0)
-        return Found(lines, *following, path.name if is_damaged else "")
+        return Found(lines, *following, path.name if is_damaged else "", dropped)
 
     def _list(self, since_ms: int) -> list[tuple[int, Path]]:
         """Number and path of each file, the newest first."""

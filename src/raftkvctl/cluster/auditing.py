@@ -82,11 +82,9 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
             continue
         try:
             with connect(options, member.client_urls[0]) as one:
-                found, damaged = _ask(one, wanted, name)
+                found, gaps = _ask(one, wanted, name)
                 records += found
-                missing += [
-                    f"{file} of {name} is damaged: changes may be missing" for file in damaged
-                ]
+                missing += [f"{gap}: changes may be missing" for gap in gaps]
         except KvClientError as error:
             if isinstance(error, RequestError) and error.code == Code.UNIMPLEMENTED:
                 text = "this server has no audit log: raftkvd keeps one"
@@ -99,7 +97,7 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
 def _ask(
     client: Client, wanted: AuditRequest, name: str
 ) -> tuple[list[dict[str, Any]], list[str]]:
-    """The same of one member, and its damaged files; from the start when its log was rotated meanwhile."""
+    """The same of one member, and the gaps in its log; from the start when that was rotated meanwhile."""
     for attempt in range(AGAIN_MAX):
         try:
             pieces = list(
@@ -112,8 +110,10 @@ def _ask(
             continue
         earliest = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(wanted.since_ms / 1000))
         records = [{**json.loads(line), "member": name} for line in lines]
-        damaged = [piece.damaged for piece in pieces if piece.damaged]
-        return [record for record in records if record["time"] >= earliest], damaged
+        gaps = [f"{piece.damaged} of {name} is damaged" for piece in pieces if piece.damaged]
+        if dropped := sum(piece.dropped for piece in pieces):
+            gaps.append(f"{name} could not log {dropped} requests")
+        return [record for record in records if record["time"] >= earliest], gaps
     return [], []
 
 

@@ -10,12 +10,15 @@ import resource
 import signal
 import subprocess
 import sys
+import time
 import urllib.request
 from pathlib import Path
 
 import pytest
 
 from kvclient import Client, KvClientError, put
+from raftkv.api.audit.lines import dropped_line
+from raftkvctl.__main__ import run
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
@@ -200,6 +203,19 @@ def test_what_nobody_reads_is_dropped_and_counted(tmp_path: Path) -> None:
                 found.append(json.loads(lines.readline()))
     dropped = sum(line.get("dropped", 0) for line in found)
     assert 0 < dropped < large
+
+
+def test_a_search_says_that_requests_were_dropped(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "audit.log"
+    file.write_text(dropped_line(5, time.time() - 7200) + dropped_line(12, time.time()))
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        cluster.wait_published()
+        for flags, count in (((), 17), (("--since=1h",), 12)):
+            assert run(["--endpoints", cluster.endpoints[0], "audit", "k", *flags]) == 1
+            told = f"m0 could not log {count} requests: changes may be missing\n"
+            assert capsys.readouterr().err == told
 
 
 def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 import json
+import re
+import time
 from collections.abc import Iterator, Mapping
 from json.encoder import encode_basestring
 from typing import Any, Final
@@ -15,6 +17,7 @@ _MANY_KEYS: Final = (b'"range_end', b"_base64", PREFIX.encode())
 _WRITES: Final = frozenset(
     {"Put", "DeleteRange", "Lock", "Unlock", "Campaign", "Proclaim", "Resign"}
 )
+_DROPPED: Final = re.compile(rb'\{"time":"([^"]*)","dropped":(\d+)\}')
 Range = tuple[bytes, bytes]
 
 
@@ -30,6 +33,13 @@ def find_changes(text: bytes, wanted: Range) -> list[bytes]:
         for line in text.split(b"\n")
         if any(mark in line for mark in marks) and _tells_of(line, wanted)
     ]
+
+
+def count_dropped(text: bytes, since_ms: int) -> int:
+    """How many requests are missing, as lines say that were written since a time."""
+    earliest = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(since_ms // 1000)).encode()
+    found = _DROPPED.findall(text) if b'"dropped":' in text else ()
+    return sum(int(count) for written, count in found if written >= earliest)
 
 
 def _tells_of(line: bytes, wanted: Range) -> bool:

@@ -105,7 +105,8 @@ def audit_log(host: Host, call: Call, data: bytes) -> None:
         )
         lines = found.lines[-asked.limit :] if asked.limit > 0 else found.lines
         place = found.next_file_id, found.next_offset
-        call.ok(encode(AuditResponse(header, host.name, lines, *place, found.damaged)))
+        missing = found.damaged, found.dropped
+        call.ok(encode(AuditResponse(header, host.name, lines, *place, *missing)))
 
     host.run_in_background(search, answer)
 
