@@ -103,3 +103,30 @@ def test_a_token_from_before_keeps_nobody_waiting_for_an_etcd(engine: str, tmp_p
         finally:
             archiver.kill()
             archiver.communicate()
+
+
+def test_a_stranger_among_the_endpoints_is_not_taken_over_from(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in ("primary", "stranger", "standby"):
+        (tmp_path / name).mkdir()
+    with (
+        Cluster("raftkv", tmp_path / "primary") as primary,
+        Cluster("raftkv", tmp_path / "stranger") as stranger,
+        primary.client() as source,
+    ):
+        source.put("a", "1")
+        source.lease_grant(900, lease_id=5)
+        stranger.kill()
+        flags = ("--follow", ",".join(stranger.endpoints + primary.endpoints))
+        with (
+            Cluster("raftkv", tmp_path / "standby", flags=flags) as standby,
+            standby.client() as client,
+        ):
+            wait_equal(client, source)
+            stranger.start_members()
+            assert standby_command(standby, "promote") == 1
+            assert "another cluster answers" in capsys.readouterr().err
+            stranger.kill()
+            assert standby_command(standby, "promote") == 0
+            assert client.lease_list() == (5,)

@@ -54,7 +54,10 @@ NO_SUCCESSOR: Final = (
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
 )
-FOREIGN: Final = "the cluster that answers is not the one that was copied, or has lost revisions"
+FOREIGN: Final = (
+    "at an address of --follow another cluster answers than the one that was copied, or one that has "
+    "lost revisions"
+)
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -108,6 +111,8 @@ class Lookout(threading.Thread):
                 _LOG.debug("asking the primary: %s", error)  # the status says it aloud
                 self._progress.silence = str(error)
                 self.source.recover(error)
+                if str(error) == FOREIGN:  # perhaps only this member began anew
+                    self.source.client.next_endpoint()
             except Exception:  # noqa: BLE001 - our bug: the member serves on
                 _LOG.exception("asking the primary failed")
         self.source.client.close()
@@ -144,7 +149,6 @@ class Lookout(threading.Thread):
         header = self.source.read_header()
         is_same = header.cluster_id == here.source_id and header.revision >= here.revision
         if here.is_following and not is_same:
-            self.source.client.next_endpoint()  # perhaps only this member began anew
             raise NotAppliedError(FOREIGN)
         return header
 
