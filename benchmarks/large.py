@@ -60,8 +60,8 @@ def key_of(number: int) -> bytes:
     return PREFIX + b"%016x" % (number * 0x9E3779B97F4A7C15 & (1 << 64) - 1)
 
 
-def fill(member: Process, first: int, end: int) -> float:
-    """Write keys, and return how long that took."""
+def fill(member: Process, first: int, end: int) -> None:
+    """Write keys."""
     starts = iter(range(first, end, PER_TXN))
     put = m.RequestOp(request_put=m.PutRequest(key_of(0), VALUE))
     before, after = encode(m.TxnRequest(success=[put])).split(key_of(0))
@@ -71,10 +71,8 @@ def fill(member: Process, first: int, end: int) -> float:
         numbers = range(start, min(start + PER_TXN, end))
         return grpc.frame(b"".join(before + key_of(number) + after for number in numbers))
 
-    began = time.monotonic()
     for count in chunks(-(-(end - first) // PER_TXN), 5000):
         drive(address_of(member), "Txn", (4, 4), count, next_txn)
-    return time.monotonic() - began
 
 
 def chunks(total: int, most: int) -> list[int]:
@@ -114,7 +112,7 @@ def rate(member: Process, kind: str, count: int) -> str:
 
 def grow(member: Process, before: int, size: int) -> str:
     """Write keys up to a size, and measure; the cells of its row."""
-    per_s = (size - before) / fill(member, before, size)
+    fill(member, before, size)
     grown_mib = memory_of(member)
     assert member.process is not None
     member.process.terminate()
@@ -122,7 +120,7 @@ def grow(member: Process, before: int, size: int) -> str:
     start_s, started_mib = start(member, key_of(7), VALUE), memory_of(member)
     gets, puts = rate(member, "range", size), rate(member, "put", size)
     return (
-        f"{size / 1e6:g} | {per_s:,.0f} | {grown_mib:,.0f} MiB | {start_s:.2f} s "
+        f"{size / 1e6:g} | {grown_mib:,.0f} MiB | {start_s:.2f} s "
         f"| {started_mib:,.0f} MiB | {memory_of(member):,.0f} MiB | {puts} | {gets}"
     )
 
@@ -219,9 +217,9 @@ def main() -> None:
         f"Values of {len(VALUE)} bytes, random keys, one member (`./run bench large`). Memory is the "
         "process' own, without pages of files; in brackets is the member's processor time for each "
         f"request. {describe_run()}.\n\n"
-        "| engine | million keys | written per s | memory then | start until it answers "
+        "| engine | million keys | memory when written | start until it answers "
         "| memory then | and after the loads | puts per s | gets per s |\n"
-        f"|{'---|' * 9}\n{''.join(rows.sizes)}\n"
+        f"|{'---|' * 8}\n{''.join(rows.sizes)}\n"
         f"With {sizes[-1] / 1e6:g} million keys, beside {CLIENTS} clients that put as fast as they are "
         "answered; all members are on one disk:\n\n"
         "| engine | event | takes | puts per s | longest put |\n"
