@@ -98,6 +98,23 @@ def test_a_single_member_waits_for_space_and_goes_on(tmp_path: Path, kind: str) 
             wait_for(lambda: is_written(client), 20, "and serves writes once there is space")
 
 
+def test_a_defragmentation_ends_the_want_of_space(tmp_path: Path) -> None:
+    """No write follows it: all are refused until the former file is gone."""
+    with (
+        small_disk(tmp_path / "m0") as disk,
+        Cluster("raftkv", tmp_path) as cluster,
+        cluster.client() as client,
+    ):
+        for number in range(40):
+            client.put(b"large/%d" % number, bytes(1 << 20))
+        fill(disk)
+        write_until_refused(client, {})
+        client.delete(b"\0", b"\0")
+        client.compact(client.status().revision, physical=True)
+        client.defragment()
+        wait_for(lambda: is_written(client), 20, "writes are served again")
+
+
 def has_ended(member: Process) -> bool:
     return member.process is None or member.process.poll() is not None
 

@@ -112,6 +112,9 @@ class StoreFiles:
         """A transaction ended: see it."""
         self.view.view.renew()
         self.used_bytes = self._environment.used_bytes()
+
+    def _drop_obsolete(self) -> None:
+        """This waits for no commit: on a full disk none comes before their room is free."""
         obsolete, self._obsolete = self._obsolete, []
         for drop in obsolete:
             end_in_background(drop)
@@ -153,9 +156,9 @@ class StoreFiles:
         """Go on with the store in ``directory``, which takes the place of the present one.
 
         1. What was submitted is written, then the thread ends: its files have one state.
-        2. The names are exchanged. They are durable with the first commit of the new files; until
-           then the former ones stay.
-        3. The new files are opened, with a thread of their own.
+        2. The names are exchanged.
+        3. The new files are opened, with a thread of their own. That makes the names durable; then
+           the former files go.
         4. Readers of the former files, and the requester of a copy, are notified.
         """
         if directory != self._copy:
@@ -170,9 +173,10 @@ class StoreFiles:
             prepare_index(self._environment)
         self.view = StoreView(self._environment.view())
         self.thread = FlushThread(
-            self._environment, self._notify_fd, self._durations, renamed_in=self.member
+            self._environment, self._notify_fd, self._durations, renamed=self._drop_obsolete
         )
         self.thread.start()
+        self.thread.wake()
         self._stage, self._when_unread = Stage.OPEN, None
         self.used_bytes = self._environment.used_bytes()
         readers, self._readers = self._readers, {}

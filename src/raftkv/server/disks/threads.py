@@ -229,13 +229,13 @@ class FlushThread(_Worker):
         environment: Environment,
         notify_fd: int,
         durations: Histogram,
-        renamed_in: Path | None = None,
+        renamed: Callable[[], None] | None = None,
     ) -> None:
-        """Not started; ``renamed_in`` is synced before the first commit: the store came to its
-        place by a name there.
+        """Not started. With ``renamed`` the store has just got its name: the thread makes that
+        durable before anything else, then has this called on the loop.
         """
         super().__init__("raftkv-flush", notify_fd)
-        self._renamed_in = renamed_in
+        self._renamed = renamed
         self._environment = environment
         self._queue: deque[FlushBatch] = deque()
         self._durations = durations
@@ -313,6 +313,10 @@ class FlushThread(_Worker):
 
     def work(self) -> None:
         """See ``_Worker.work``."""
+        if self._renamed is not None:
+            sync_directory(self._environment.directory.parent)
+            self._report(self._renamed)
+            self._renamed = None
         while self._queue or self._has_to_index() or self._has_to_copy():
             try:
                 if self._queue:
@@ -384,9 +388,6 @@ class FlushThread(_Worker):
             self._environment.write_rows([state])
             others.append(state)
         if batch.done is not None:
-            if self._renamed_in is not None:
-                sync_directory(self._renamed_in)
-                self._renamed_in = None
             started = time.monotonic()
             self._environment.commit()
             self._durations.observe(time.monotonic() - started)

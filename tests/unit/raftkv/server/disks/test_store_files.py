@@ -262,6 +262,23 @@ def test_a_copy_takes_over_only_once_the_last_commit_is_in_it(tmp_path: Path) ->
     member.close()
 
 
+@pytest.mark.parametrize("way", ["defragmentation", "snapshot"])
+def test_the_former_files_go_although_nothing_is_written(tmp_path: Path, way: str) -> None:
+    member = StoredMember(tmp_path)
+    member.apply(put_a(1)[0])
+    if way == "snapshot":
+        member.install(member.copy_files(tmp_path / "store.next"))
+    else:
+        member.flushing.defragment(lambda _: None)
+        member.write(copies=1000)
+        member.write()
+    assert (tmp_path / "store.old").exists(), "until the names are durable"
+    member.thread.is_disk_full = True
+    member.run(1)
+    assert not (tmp_path / "store.old").exists()
+    member.close()
+
+
 def test_a_defragmentation_is_interrupted_when_all_keys_go(tmp_path: Path) -> None:
     member = StoredMember(tmp_path)
     ended: list[ApiError | None] = []
