@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from raftkv.backend import directory
 from raftkv.backend.errors import StorageError
 from raftkv.disk_answers import RESERVE_BYTES, free_bytes
 from raftkv.raft.messages import Snapshot
@@ -91,7 +92,8 @@ class SnapshotTraffic:
         self._tasks: set[asyncio.Task[None]] = set()
         self._incoming: list[IncomingSnapshot] = []
         self._answer: Callable[[bool], None] | None = None
-        self._is_unpacking = False
+        self._unpacking = asyncio.Lock()
+        """Held for as long as ``unpacked`` may exist."""
         self._may_hand_over_at_s = 0.0
 
     # --- sending ----------------------------------------------------------------------------
@@ -231,12 +233,14 @@ class SnapshotTraffic:
         self._start(self._unpack(incoming, answer))
 
     async def _unpack(self, incoming: IncomingSnapshot, answer: Callable[[bool], None]) -> None:
-        """Verify it in another process, then offer it to the replica."""
+        """One at a time. What is damaged, incomplete or not wanted goes: it may fill the disk."""
+        async with self._unpacking:
+            await self._offer(incoming, answer)
+            await asyncio.to_thread(directory.remove, self.unpacked)
+
+    async def _offer(self, incoming: IncomingSnapshot, answer: Callable[[bool], None]) -> None:
+        """Verify it in another process, then let the replica install it."""
         host = self._host
-        if self._is_unpacking:
-            answer(False)
-            return
-        self._is_unpacking = True
         try:
             await self._store.writers.run("unpack", incoming.path, self.unpacked)
             adopt(self.unpacked, host.cluster_id, host.member_id, incoming.index)
@@ -245,14 +249,12 @@ class SnapshotTraffic:
             answer(False)
             return
         finally:
-            self._is_unpacking = False
             remove(incoming.path)
         self._answer = answer
         message = Snapshot(incoming.leader_term, incoming.index, incoming.term)
         host.feed(PeerMessage(incoming.sender, message))
-        # Offered, and perhaps not wanted any more: then nothing else answers the sender.
-        loop = asyncio.get_running_loop()
-        loop.call_soon(loop.call_soon, self.installed)
+        await asyncio.sleep(0)  # the replica's turn comes first
+        self.installed()  # or it was not wanted any more: then nothing else answers the sender
 
     def installed(self) -> None:
         """Tell the sender that this member needs nothing more: no leader of before will go on with its own."""

@@ -204,6 +204,7 @@ def test_what_a_former_leader_began_goes_when_another_state_has_come(tmp_path: P
         answered = asyncio.get_running_loop().create_future()
         whole.finish(answered.set_result)
         assert await answered
+        await asyncio.gather(*traffic._tasks)
         await asyncio.get_running_loop().shutdown_default_executor()  # it removes files
         coming.abandon()
         kept.append(coming.path)
@@ -213,3 +214,42 @@ def test_what_a_former_leader_began_goes_when_another_state_has_come(tmp_path: P
     loop.run_until_complete(receive())
     loop.close()
     assert list(tmp_path.glob("incoming-*")) == kept
+
+
+@pytest.mark.parametrize("fate", ["installed", "unwanted", "no room", "another index"])
+def test_nothing_stays_of_snapshots_that_came_together(tmp_path: Path, fate: str) -> None:
+    installed: list[Path] = []
+
+    def install() -> None:
+        if fate == "installed":
+            installed.append((tmp_path / "store.next").rename(tmp_path / f"{len(installed)}"))
+
+    async def unpack(_: str, __: Path, target: Path) -> None:
+        index = schema.encode_number(8 if fate == "another index" else 7)
+        environment = Environment(target)
+        environment.write_rows([(Table.META, schema.META_APPLIED_INDEX, index)])
+        environment.commit()
+        environment.close()
+        await asyncio.sleep(0)
+        if fate == "no room":
+            raise WriterError("No space left on device")
+
+    loop = new_event_loop()
+    host: Any = SimpleNamespace(cluster_id=1, member_id=1, feed=lambda _: loop.call_soon(install))
+    files = SimpleNamespace(member=tmp_path)
+    store: Any = SimpleNamespace(files=files, writers=SimpleNamespace(run=unpack))
+    answers: list[bool] = []
+
+    async def receive() -> None:
+        traffic = SnapshotTraffic(host, store, 0)
+        for sender in (2, 3):
+            named = {"index": 7, "term": 1, "leader_term": 1, "size": 0, "id": f"{sender}a"}
+            traffic.open_incoming(MemberId(sender), named).finish(answers.append)
+        await asyncio.gather(*traffic._tasks)
+        await loop.shutdown_default_executor()  # it removes files
+
+    loop.run_until_complete(receive())
+    loop.close()
+    assert sorted(tmp_path.iterdir()) == installed
+    assert len(installed) == (2 if fate == "installed" else 0)
+    assert answers == 2 * [fate in ("installed", "unwanted")]
