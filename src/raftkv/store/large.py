@@ -222,7 +222,7 @@ class LargeStore(KeyValueStore):
 
     # --- forgetting -------------------------------------------------------------------------
 
-    def forget_slice(self, steps_max: int) -> list[int]:
+    def forget_slice(self, steps_max: int, due: int = 0) -> list[int]:
         """As in the base, but in the order of the rows: only what changed since the last time can
         have left something behind. The index shows such rows until they are deleted.
         """
@@ -230,16 +230,15 @@ class LargeStore(KeyValueStore):
             return []
         until = self._forget_until = self._forget_until or self._may_forget_until
         limit = (until + 1 << _SHIFT) - 1
-        rows_max = min(steps_max, limits.FORGET_SLICE_ROWS)
+        left = min(steps_max, limits.FORGET_SLICE_ROWS) + due
         gone: list[int] = []
-        size = 0
-        for count, (row_id, row) in enumerate(self.rows_from(self._forget_next)):
+        for row_id, row in self.rows_from(self._forget_next):
             if row_id > limit:
                 break
-            if count >= rows_max or size >= limits.FORGET_SLICE_BYTES:
+            if left <= 0:
                 return gone
             self._forget_next = row_id + 1
-            size += len(row)
+            left -= 1 + len(row) // limits.FORGET_STEP_BYTES
             key, main = key_of(row), main_revision(row_id)
             if main > self.forgotten_until and (previous := self._newest(key, row_id - 1)):
                 gone.append(previous)

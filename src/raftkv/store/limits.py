@@ -16,8 +16,9 @@ BLOCKS_COUNTED = 8
 KEYS_COUNTED = 2048
 """Of a large store: a range with more keys counts as one with very many."""
 FORGET_SLICE_ROWS = 500
-"""Of a large store: each is looked for in the files, which takes some microseconds."""
-FORGET_SLICE_BYTES = 1 << 20
+"""Of a large store, beside what writes have made due: each is looked for in the files."""
+FORGET_STEP_BYTES = 2048
+"""Of a large store: to read so much of a row takes as long as to look for another row."""
 GARBAGE_BLOCK_ROWS = 1024
 """A block of this size is sorted in a tenth of a millisecond; larger ones would be felt."""
 ROWS_FIRST = 16

@@ -356,9 +356,10 @@ class KeyValueStore:
         """End one ``hold``; what only that one kept is forgotten next."""
         self._held.remove(revision)
 
-    def forget_slice(self, steps_max: int) -> list[int]:
+    def forget_slice(self, steps_max: int, due: int = 0) -> list[int]:
         """Forget what the compaction allows; the row ids that may be deleted, the oldest of a key
-        first. A step is a row forgotten, or a key of which there was none.
+        first. A step is a row forgotten, or a key of which there was none; ``due`` more of them
+        keep pace with writes.
 
         What a compaction leaves is a function of the state, so when each member gets to it does
         not matter: reads below the compacted revision are refused everywhere at once. The
@@ -375,7 +376,7 @@ class KeyValueStore:
         gone: list[int] = []
         empty: list[bytes] = []
         cursor: bytes | None = None
-        left = steps_max
+        left = steps_max + due
         for key in self._order.scan(self._forget_from, None):
             if left <= 0:
                 cursor = key
@@ -633,9 +634,9 @@ class KeyValueStore:
         self._committed.extend(row_ids[at : at + size] for at in range(0, len(row_ids), size))
         self.release_slice()
 
-    def release_slice(self) -> bool:
-        """Drop the oldest of those rows; whether there are more."""
-        if self._committed:
+    def release_slice(self, rows_min: int = 0) -> bool:
+        """Drop the oldest of those rows, at least so many; whether there are more."""
+        for _ in range(min(len(self._committed), 1 + rows_min // limits.RELEASED_ROWS)):
             self._release(self._committed.popleft())
         return bool(self._committed)
 

@@ -23,7 +23,8 @@ from raftkv.replica.step import Replica
 from raftkv.server.disks import limits
 from raftkv.server.disks.store_files import StoreFiles
 from raftkv.server.disks.threads import FlushBatch, meta_rows
-from raftkv.server.process.pace import Pace, forget_steps
+from raftkv.server.process.pace import Forgetting, Pace
+from raftkv.store import limits as store_limits
 from raftkv.store.large import LargeStore
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.garbage_rows import GarbageRows
@@ -41,6 +42,8 @@ BUSY_BATCHES_PER_S: Final = 10
 """A defragmentation or a compaction has time as soon as anybody writes at all."""
 COPY_BUSY_BYTES_PER_S: Final = 16 << 20
 """Its copy is written by a leader that serves clients; at twice the rate their p99 doubles."""
+RELEASED_PER_WRITTEN: Final = 4
+"""Committed rows leave memory so much faster than new ones come: forgetting waits for them."""
 
 
 @changeable
@@ -101,6 +104,9 @@ class Flushing:
         """The store whose index was in memory, while that is freed."""
         self._written_count = 0
         """Rows, when the timer last looked."""
+        self._flushed_bytes = 0
+        """Of rows, since then."""
+        self._forgetting = Forgetting()
         self._forget_pace = self._new_pace()
         self._committed_index = committed
         self._last_commit_s = 0.0
@@ -137,13 +143,15 @@ class Flushing:
         machine = self._machine
         if self._former is not None and self._former.dissolve(limits.KEYS_FREED):
             self._former = None
-        holds_more = machine.kv.release_slice()
         is_clean = not (self._garbage or machine.kv.has_garbage)
+        written = self._note_written(has_garbage=not is_clean)
+        holds_more = machine.kv.release_slice(RELEASED_PER_WRITTEN * written)
         now = self._loop.time()
         wait_s = COMMIT_V2_EVERY_S if self._has_only_v2 else COMMIT_EVERY_S
         commit = now >= self._last_commit_s + wait_s or bool(self._when_committed)
         is_busy = self._forget_pace.is_busy(now)  # always asked: it judges since it was last asked
-        deleted = self._forget(is_busy=is_busy) if self._files.takes_rows else []
+        may_forget = self._files.takes_rows and not holds_more
+        deleted = self._forget(is_busy=is_busy) if may_forget else []
         gone = 0 if self._garbage else machine.kv.forgotten_until
         while self._when_forgotten and (is_clean or self._when_forgotten[0][0] <= gone):
             self._when_committed.append(self._when_forgotten.popleft()[1])
@@ -171,21 +179,27 @@ class Flushing:
             self._next_look.cancel()
             self._next_look = self._loop.call_later(FLUSH_EVERY_S, self._timer)
 
+    def _note_written(self, *, has_garbage: bool) -> int:
+        """Tell forgetting what was written since the last look; how many rows that were."""
+        before, figures = self._written_count, self._figures
+        self._written_count = figures.puts + figures.deletes + self._machine.unflushed_count
+        written = max(self._written_count - before, 0)  # rows of v2 are counted until they go
+        steps, self._flushed_bytes = divmod(self._flushed_bytes, store_limits.FORGET_STEP_BYTES)
+        self._forgetting.note(written + steps, has_garbage=has_garbage)
+        return written
+
     def _forget(self, *, is_busy: bool) -> list[int]:
         """One slice of what compactions left to do: in the index, or else the row ids to be
         deleted now.
         """
-        kv, figures = self._machine.kv, self._figures
+        kv = self._machine.kv
         if self._machine.is_emptied:
             return []  # what could be deleted is deleted with the rest
-        before = self._written_count
-        self._written_count = figures.puts + figures.deletes + self._machine.unflushed_count
-        written = max(self._written_count - before, 0)  # rows of v2 are counted until they go
-        steps = forget_steps(self._files.thread.backlog, written, is_busy=is_busy)
+        steps, due = self._forgetting.take(self._files.thread.backlog, is_busy=is_busy)
         is_enough = not kv.is_forgetting or len(self._garbage) >= limits.GARBAGE_ROWS_MAX
         if self._garbage and is_enough:
-            return self._garbage.take(steps * limits.DELETED_PER_STEP)
-        self._garbage.add(kv.forget_slice(steps))
+            return self._garbage.take((steps + due) * limits.DELETED_PER_STEP)
+        self._garbage.add(kv.forget_slice(steps, due))
         return []
 
     def flush(self, *, commit: bool, deleted: Sequence[int] = ()) -> None:
@@ -199,6 +213,7 @@ class Flushing:
             self._forgotten = 0
         rows = [(change.row_id.to_bytes(8, "big"), change.row) for change in unflushed.rows]
         self._uncommitted_rows.extend(change.row_id for change in unflushed.rows)
+        self._flushed_bytes += sum([len(row) for _, row in rows])
         tombstones = sum(change.row_id & 1 for change in unflushed.rows)
         figures.deletes += tombstones
         figures.puts += len(rows) - tombstones

@@ -15,20 +15,41 @@ JUDGED_EVERY_S: Final = 0.5
 FORGET_STEPS_BUSY: Final = 64
 FORGET_STEPS_QUIET: Final = 2048
 FORGET_BACKLOG_MAX: Final = 2
+FORGET_DUE_MAX: Final = 20_000
+"""With more steps due, forgetting no longer waits for the flush thread: that may never catch up."""
+FORGET_WRITTEN_MAX: Final = 25_000
+"""More comes at once only of one deletion; as many steps again would hold everybody up again."""
+FORGET_DUE_PART: Final = 4
+"""One in so many steps that are due is taken at once."""
 
 
-def forget_steps(backlog: int, written: int, *, is_busy: bool) -> int:
-    """How many rows (or keys without any) a compaction may forget in one step; 0 for none.
+class Forgetting:
+    """How many steps (``KeyValueStore.forget_slice``) a compaction may take now.
 
-    Args:
-        backlog: batches that the flush thread has not begun: when it is behind, it comes first.
-        written: rows since the last step; twice as many are forgotten besides, so that no
-            compaction is slower than what it has to follow.
-        is_busy: clients write.
+    Each step of writing makes two due, and they stay due until they are taken. So no compaction is
+    slower than what it has to follow, however rarely it has its turn.
     """
-    if backlog > FORGET_BACKLOG_MAX:
-        return 0
-    return 2 * written + (FORGET_STEPS_BUSY if is_busy else FORGET_STEPS_QUIET)
+
+    def __init__(self) -> None:
+        self._due = 0
+
+    def note(self, written: int, *, has_garbage: bool) -> None:
+        """So many steps were written since the last time."""
+        self._due = self._due + 2 * min(written, FORGET_WRITTEN_MAX) if has_garbage else 0
+
+    def take(self, backlog: int, *, is_busy: bool) -> tuple[int, int]:
+        """(steps of its own, steps that are due).
+
+        Args:
+            backlog: batches that the flush thread has not begun: when it is behind, it comes first.
+            is_busy: clients write.
+        """
+        is_behind = backlog > FORGET_BACKLOG_MAX
+        if is_behind and self._due <= FORGET_DUE_MAX:
+            return 0, 0
+        due = min(-(-self._due // FORGET_DUE_PART), 2 * FORGET_WRITTEN_MAX)
+        self._due -= due
+        return FORGET_STEPS_BUSY if is_busy or is_behind else FORGET_STEPS_QUIET, due
 
 
 class Pace:

@@ -149,7 +149,7 @@ def test_answers_are_those_of_an_index_in_memory(
 ) -> None:
     chance = random.Random(seed)
     monkeypatch.setattr(limits, "KEYS_COUNTED", chance.choice((1, 5, 2048)))
-    monkeypatch.setattr(limits, "FORGET_SLICE_BYTES", chance.choice((1, 100, 1 << 20)))
+    monkeypatch.setattr(limits, "FORGET_STEP_BYTES", chance.choice((1, 100, 2048)))
     monkeypatch.setattr(limits, "RELEASED_ROWS", chance.choice((1, 2, 5000)))
     monkeypatch.setattr(limits, "BLOCK_KEYS", chance.choice((1, 2, 512)))
     monkeypatch.setattr(limits, "CHANGES_PER_REVISION", chance.choice((2, 3, 1 << 20)))

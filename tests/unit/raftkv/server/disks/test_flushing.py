@@ -1,4 +1,4 @@
-"""What follows from a flush that fails."""
+"""What follows from a flush that fails, and what has to keep pace with writes."""
 
 from __future__ import annotations
 
@@ -14,13 +14,16 @@ from raftkv.backend.environment import Environment
 from raftkv.backend.key_index import entries_of
 from raftkv.backend.schema import Table
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.server.disks.flushing import FLUSH_EVERY_S
+from raftkv.server.process import pace
+from raftkv.store import limits as store_limits
 from raftkv.store.large import LargeStore
 from raftkv.values import Index, Term
 from tests.kit.stored_member import StoredMember, load_files
 
 
-def put(key: bytes) -> bytes:
-    return bytes((CommandKind.PUT,)) + encode(m.PutRequest(key, b"v"))
+def put(key: bytes, value: bytes = b"v") -> bytes:
+    return bytes((CommandKind.PUT,)) + encode(m.PutRequest(key, value))
 
 
 @pytest.mark.parametrize("full_at", range(1, 9))
@@ -93,6 +96,42 @@ def test_who_waits_for_a_compaction_does_not_wait_for_later_ones(tmp_path: Path)
             break
     assert ended
     member.close()
+
+
+@pytest.mark.parametrize("rows_in_memory", [3, 1 << 20], ids=["index on disk", "in memory"])
+@pytest.mark.parametrize(
+    ("rows", "value_bytes", "batches_left"),
+    [(40, 1, 0), (3, 20_000, 0), (40, 1, 5)],
+    ids=["many rows", "large rows", "a flush thread that lags"],
+)
+def test_memory_and_files_do_not_grow_under_steady_writes(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    rows_in_memory: int,
+    rows: int,
+    value_bytes: int,
+    batches_left: int,
+) -> None:
+    """Each turn of the loop writes more than a slice of any work holds."""
+    monkeypatch.setattr(limits, "ROWS_IN_MEMORY", rows_in_memory)
+    monkeypatch.setattr(store_limits, "FORGET_SLICE_ROWS", 2)
+    monkeypatch.setattr(store_limits, "RELEASED_ROWS", 2)
+    for name, value in (("STEPS_BUSY", 2), ("STEPS_QUIET", 2), ("DUE_MAX", 100)):
+        monkeypatch.setattr(pace, f"FORGET_{name}", value)
+    member = StoredMember(tmp_path)
+    member.apply((Index(1), Term(1), [put(b"first")] * 5))
+    member.run(1)
+    member.restart([])
+    assert isinstance(member.machine.kv, LargeStore) == (rows_in_memory == 3)
+    commands = [put(b"%d" % number, bytes(value_bytes)) for number in range(rows)]
+    for turn in range(2, 600):
+        compaction = [] if turn % 30 else [encode_compact(member.machine.kv.revision)]
+        member.apply((Index(turn), Term(1), commands + compaction))
+        member.run(FLUSH_EVERY_S, batches_left=batches_left)
+    held = len(member.machine.kv._overlay), member.files.view.view.count(Table.ROWS)
+    member.close()
+    assert held[0] <= 100 * rows, "in memory"
+    assert held[1] <= 200 * rows, "in the files"
 
 
 def test_a_store_that_grows_large_keeps_what_the_disk_has_yet_to_hear(

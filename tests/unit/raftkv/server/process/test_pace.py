@@ -10,8 +10,8 @@ from raftkv.server.process.pace import (
     FORGET_STEPS_QUIET,
     JUDGED_EVERY_S,
     QUIET_BYTES_PER_S,
+    Forgetting,
     Pace,
-    forget_steps,
 )
 
 
@@ -31,11 +31,21 @@ def test_clients_come_first() -> None:
     assert pace.read_bytes_per_s(10.0 + 2 * JUDGED_EVERY_S) == BUSY_BYTES_PER_S
 
 
-def test_forgetting_is_small_beside_writes_and_never_slower_than_they_are() -> None:
-    assert forget_steps(0, 0, is_busy=False) == FORGET_STEPS_QUIET
-    assert forget_steps(FORGET_BACKLOG_MAX, 0, is_busy=True) == FORGET_STEPS_BUSY
-    assert forget_steps(0, 5000, is_busy=True) >= 2 * 5000
+def test_forgetting_is_small_beside_writes() -> None:
+    forgetting = Forgetting()
+    forgetting.note(5000, has_garbage=False)
+    assert forgetting.take(0, is_busy=False) == (FORGET_STEPS_QUIET, 0)
+    assert forgetting.take(FORGET_BACKLOG_MAX, is_busy=True) == (FORGET_STEPS_BUSY, 0)
 
 
-def test_forgetting_waits_for_the_flush_thread() -> None:
-    assert forget_steps(FORGET_BACKLOG_MAX + 1, 5000, is_busy=False) == 0
+def test_forgetting_waits_for_the_flush_thread_and_makes_up_for_it() -> None:
+    forgetting = Forgetting()
+    forgetting.note(5000, has_garbage=True)
+    assert forgetting.take(FORGET_BACKLOG_MAX + 1, is_busy=False) == (0, 0)
+    assert sum(forgetting.take(0, is_busy=True)[1] for _ in range(100)) == 2 * 5000
+
+
+def test_one_large_deletion_is_followed_by_no_large_step() -> None:
+    forgetting = Forgetting()
+    forgetting.note(1_000_000, has_garbage=True)
+    assert sum(forgetting.take(0, is_busy=True)) < 20_000
