@@ -115,6 +115,25 @@ def test_a_defragmentation_ends_the_want_of_space(tmp_path: Path) -> None:
         wait_for(lambda: is_written(client), 20, "writes are served again")
 
 
+def test_a_snapshot_does_not_wait_for_rows_that_the_disk_refuses(tmp_path: Path) -> None:
+    with (
+        small_disk(tmp_path / "m0") as disk,
+        Cluster("raftkv", tmp_path) as cluster,
+        cluster.client() as client,
+    ):
+        for number in range(25):  # their deletions are larger than the reserve
+            client.put(b"%d" % number + bytes(1 << 20), b"")
+        client.snapshot(len)
+        fill(disk)
+        client.delete(b"\0", b"\0")
+
+        def refuse(_: bytes) -> None:
+            raise AssertionError("the member says that it is writing one")
+
+        with pytest.raises(KvClientError, match="No space left on device"):
+            client.snapshot(refuse)
+
+
 def has_ended(member: Process) -> bool:
     return member.process is None or member.process.poll() is not None
 

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Final
 
 from raftkv.server.disks.snapshots.writers import WriterError, Writers
 from raftkv.server.disks.store_files import Commit, StoreFiles
+
+SPACE_EVERY_S: Final = 0.5
+"""How often a snapshot that waits for a commit looks whether the disk is full."""
 
 
 class SnapshotFiles:
@@ -27,7 +34,8 @@ class SnapshotFiles:
             WriterError, OSError: it could not do its work.
         """
         while True:
-            reading = await self._begin()
+            await self._await_commit()
+            reading = _Reading(self._files)
             try:
                 printed = await self._writers.run(verb, self._files.directory, target)
             except WriterError:
@@ -41,15 +49,20 @@ class SnapshotFiles:
                 self._files.clear_dead_readers()
             await asyncio.to_thread(target.unlink, missing_ok=True)
 
-    async def _begin(self) -> _Reading:
-        begun: asyncio.Future[_Reading] = asyncio.get_running_loop().create_future()
+    async def _await_commit(self) -> None:
+        """Wait until the files have all that is applied now.
 
-        def begin() -> None:
-            if not begun.done():  # who asked may have gone
-                begun.set_result(_Reading(self._files))
-
-        self._when_committed(begin)
-        return await begun
+        Raises:
+            OSError: the disk is full, so that may never be.
+        """
+        committed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._when_committed(partial(committed.set_result, None))
+        while True:
+            await asyncio.wait([committed], timeout=SPACE_EVERY_S)
+            if committed.done():
+                return
+            if self._files.thread.is_out_of_space:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 class _Reading:

@@ -191,6 +191,26 @@ def test_a_member_may_stop_while_a_snapshot_is_written(member: Path) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("turns", range(3))
+def test_a_snapshot_that_is_given_up_at_its_commit_holds_no_files(
+    member: Path, turns: int
+) -> None:
+    async def run() -> None:
+        owner, waiting = Owner(member), list[Callable[[], None]]()
+        snapshots = SnapshotFiles(owner.files, waiting.append, Writers())
+        writing = asyncio.ensure_future(snapshots.write("export", member / "snapshot"))
+        await until(lambda: bool(waiting))
+        waiting[0]()
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        writing.cancel()
+        await asyncio.wait([writing])
+        assert await owner.defragment() is None
+        owner.close()
+
+    asyncio.run(run())
+
+
 def test_a_restart_between_changes_of_v2_changes_no_hash(tmp_path: Path) -> None:
     """A member that starts goes on from the highest number in use: others may be further."""
     found = []
