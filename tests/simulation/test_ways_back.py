@@ -141,6 +141,13 @@ class World:
                 self.chance.choice(steps)()
             for way in (*ways, self.lead, self.restart):
                 way()
+            self.free_disks()
+            for member in self.members:
+                for _ in range(3):  # a copy may take over meanwhile
+                    member.run(1)
+                assert not (member.directory / "store.old").exists(), (
+                    "former files keep their room"
+                )
         finally:
             for member in self.members:
                 member.close()
