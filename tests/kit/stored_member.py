@@ -182,12 +182,11 @@ class StoredMember:
 
     def close(self) -> None:
         """As after a kill: what was not committed is gone."""
-        self.files.thread.close_twin()
+        self.files.thread.close()
         self.files.view.view.close()
         self.files._environment.close()
         for drop in self.files._obsolete:  # former files may have a write of this thread open
             drop()
-        os.close(self.files.thread._wake_fd)
         os.close(self._notify_fd)
 
     def restart(self, log: list[Entry]) -> None:

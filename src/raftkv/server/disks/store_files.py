@@ -164,7 +164,7 @@ class StoreFiles:
         if directory != self._copy:
             self.thread.abandon_twin()
         self.thread.stop()
-        self.thread.close_twin()
+        self.thread.close()
         self.view.view.close()
         exchange_stores(self.member, directory)
         former = self._environment

@@ -59,7 +59,8 @@ class _Worker(threading.Thread):
 
     def wake(self) -> None:
         """There is work."""
-        os.eventfd_write(self._wake_fd, 1)
+        if self._wake_fd >= 0:  # once closed, its number may be a file's
+            os.eventfd_write(self._wake_fd, 1)
 
     def stop(self) -> None:
         """Finish what is queued, then end."""
@@ -287,10 +288,12 @@ class FlushThread(_Worker):
         self._is_twin_unwanted = True
         self.wake()
 
-    def close_twin(self) -> None:
-        """Close the complete copy; only after ``stop``."""
+    def close(self) -> None:
+        """Close the complete copy, and what wakes this thread; only after ``stop``."""
         if self._twin is not None:
             self._twin.close()
+        os.close(self._wake_fd)
+        self._wake_fd = -1
 
     @property
     def backlog(self) -> int:

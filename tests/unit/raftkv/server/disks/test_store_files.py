@@ -299,6 +299,19 @@ def test_the_former_files_go_although_nothing_is_written(tmp_path: Path, way: st
     member.close()
 
 
+def test_defragmentations_leave_no_descriptor_open(tmp_path: Path) -> None:
+    member = StoredMember(tmp_path)
+    counts = []
+    for _ in range(3):
+        member.flushing.defragment(lambda _: None)
+        member.write(copies=1000)
+        member.run(1)
+        member.run(1)
+        counts.append(len(list(Path("/proc/self/fd").iterdir())))
+    member.close()
+    assert counts[-1] <= counts[0]
+
+
 def test_a_defragmentation_is_interrupted_when_all_keys_go(tmp_path: Path) -> None:
     member = StoredMember(tmp_path)
     ended: list[ApiError | None] = []
