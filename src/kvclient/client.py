@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, overload
 
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
+from kvclient.connections.connection import Connection
 from kvclient.connections.login import is_ended
 from kvclient.connections.session import Session
 from kvclient.errors import KvClientError, RequestError, Unavailable
@@ -41,6 +42,24 @@ __all__ = [
 ]
 
 SNAPSHOT_WAIT_S: Final = 30.0
+
+
+def receive_snapshot(
+    connection: Connection, write: Callable[[bytes], object], metadata: Metadata
+) -> int:
+    """Stream a snapshot over a connection, and close that; returns the size in bytes."""
+    size = 0
+    path = b"/etcdserverpb.Maintenance/Snapshot"
+    try:
+        for body in connection.stream(
+            path, encode(m.SnapshotRequest()), SNAPSHOT_WAIT_S, metadata
+        ):
+            blob = decode(m.SnapshotResponse, body).blob
+            write(blob)
+            size += len(blob)
+    finally:
+        connection.close()
+    return size
 
 
 class Client(KeyCalls, MemberCalls, AuthCalls, MaintenanceCalls, LeaseCalls, Session):
@@ -133,19 +152,7 @@ class Client(KeyCalls, MemberCalls, AuthCalls, MaintenanceCalls, LeaseCalls, Ses
 
     def _receive_snapshot(self, write: Callable[[bytes], object], metadata: Metadata) -> int:
         self.status()  # from now on an endpoint that answers is preferred
-        connection = self.dial()
-        size = 0
-        path = b"/etcdserverpb.Maintenance/Snapshot"
-        try:
-            for body in connection.stream(
-                path, encode(m.SnapshotRequest()), SNAPSHOT_WAIT_S, metadata
-            ):
-                blob = decode(m.SnapshotResponse, body).blob
-                write(blob)
-                size += len(blob)
-        finally:
-            connection.close()
-        return size
+        return receive_snapshot(self.dial(), write, metadata)
 
     def health(self, endpoint: str | None = None) -> bool:
         """Whether an endpoint can serve: it answers ``/health`` after a read through a quorum.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from etcdwire.changes.rows import Row, decode_rows, revision_of
@@ -12,23 +12,26 @@ from kvclient.errors import Unavailable
 
 if TYPE_CHECKING:
     from kvclient.client import Client
+    from kvclient.connections.connection import Connection
 
 ANSWER_S: Final = 10.0
 """An answer takes a second, also without changes."""
 WHOLE_ANSWER_S: Final = 60.0
 
 
-def pull_changes(client: Client, start_revision: int) -> Iterator[tuple[int, list[Row]]]:
+def pull_changes(
+    client: Client, start_revision: int, dial: Callable[[], Connection] | None = None
+) -> Iterator[tuple[int, list[Row]]]:
     """(cluster, rows of whole revisions) as they come; without rows after a second without any.
 
     All over one connection: another one may lead to a cluster that was restored meanwhile, so who
-    goes on there has to compare what both have.
+    goes on there has to compare what both have. ``dial`` opens it in the client's place.
 
     Raises:
         RequestError: it is etcd, the user lacks the role root, or the first revision is compacted.
         Unavailable: the connection broke, or a standby made a new copy, perhaps of another history.
     """
-    connection = client.dial()
+    connection = (dial or client.dial)()
     copy_number = 0
     try:
         while True:

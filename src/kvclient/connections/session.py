@@ -56,6 +56,11 @@ class Session(Calls):
         return self._preference.endpoints
 
     @property
+    def preferred_endpoint(self) -> str:
+        """The one that answered last, and is asked first."""
+        return self._preference.endpoint
+
+    @property
     def timeout_s(self) -> float:
         """The time limit of each call; may be changed between calls."""
         return self._timeout_s

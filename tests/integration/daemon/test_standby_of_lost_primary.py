@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -14,10 +17,12 @@ from kvclient.archive.folder import list_spans
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.kit.engines import engine
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports
+from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
 ROOT = {"username": "root", "password": "secret"}
+SERVICES = (b"/etcdserverpb.", b"/raftkv.")
 
 
 @contextmanager
@@ -103,6 +108,60 @@ def test_a_token_from_before_keeps_nobody_waiting_for_an_etcd(engine: str, tmp_p
         finally:
             archiver.kill()
             archiver.communicate()
+
+
+@contextmanager
+def emptied_twin(primary: Cluster, folder: Path) -> Iterator[Cluster]:
+    """What a primary is after the loss of its disk and one write, beside it: the IDs are the same."""
+    folder.mkdir()
+    twin = Cluster(primary.engine, folder)
+    client_url, peer_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    twin.add_member("m0", client_url, peer_url, {"m0": primary.members[0].peer_url})
+    try:
+        twin.start_members()
+        with twin.client() as client:
+            client.put("heartbeat", "1")
+        yield twin
+    finally:
+        twin.kill()
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+def test_a_primary_may_lose_its_data_at_any_step_towards_a_copy(
+    engine: str, tmp_path: Path
+) -> None:
+    """It happens in the place of the first call, then of the second, and so on up to the snapshot."""
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        emptied_twin(primary, tmp_path / "twin") as twin,
+        Switchboard(primary.endpoints[0]) as address,
+    ):
+        for _ in range(20):
+            source.put("a", "kept")
+        (tmp_path / "standby").mkdir()
+        flags = ("--follow", address.url)
+        calls: list[bytes] = []
+
+        def is_at(step: int, data: bytes) -> bool:
+            calls.extend([data] * any(name in data for name in SERVICES))
+            return len(calls) >= step or b"/Snapshot" in data
+
+        with Cluster("raftkv", tmp_path / "standby", flags=flags) as standby:
+            for step in count(1, 1 if os.environ.get("RAFTKV_LONG") else 4):
+                address.switch(primary.endpoints[0])
+                with standby.client() as client:
+                    wait_equal(client, source)
+                standby.kill()
+                source.compact([source.put("b", "1") for _ in range(10)][-1])
+                calls.clear()
+                address.switch(twin.endpoints[0], partial(is_at, step))
+                standby.start_members()
+                with standby.client() as client:
+                    wait_told(client, "no more than half")
+                    assert client.get("a") == b"kept"
+                if b"/Snapshot" in calls[-1]:
+                    break
 
 
 def test_a_stranger_among_the_endpoints_is_not_taken_over_from(

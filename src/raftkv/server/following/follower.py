@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
+from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError
 from kvclient.archive.sparing import spare_leader
@@ -114,14 +115,27 @@ class Follower(threading.Thread):
         header = source.read_header()
         try:
             course = Course(standing, header, source.has_compacted)
-            with self._read_ahead(course.start_revision) as backlog:
+            with self._read_ahead(header, course.start_revision) as backlog:
                 self._take(course, backlog)
         except NewCopyNeeded as found:
             reason = str(found)
         else:
             return
+        # What was seen above may be days old.
+        standing, header = ask_loop(self._host, self._look), source.read_header()
+        self._demand_source(standing, header)
+        self._copy(reason, header)
+
+    def _demand_source(self, standing: Standing, header: ResponseHeader) -> None:
+        """Keep what is here unless the cluster that has just answered may take its place.
+
+        Raises:
+            NotAppliedError: says why not.
+        """
+        source = self._source
         loss = find_loss(standing, header.revision, ",".join(self._settings.endpoints))
         if loss:
+            source.client.next_endpoint()  # perhaps only this member began anew
             raise NotAppliedError(loss)
         if standing.state.phase == Phase.RETIRED and not takes_writes(source.client):
             raise NotAppliedError("the cluster to follow takes no writes itself yet")
@@ -129,13 +143,10 @@ class Follower(threading.Thread):
             self._host.cluster_id
         ):
             raise NotAppliedError(DATA_LOST)
-        self._copy(reason)
 
     @contextmanager
-    def _read_ahead(self, start_revision: int) -> Iterator[Backlog]:
-        source = Source(self._settings)
-        spare_leader(source.client)
-        with Backlog(source, start_revision, self._spool.parent) as backlog:
+    def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Iterator[Backlog]:
+        with Backlog(self._source.pin(header), start_revision, self._spool.parent) as backlog:
             self._backlog = backlog
             try:
                 yield backlog
@@ -171,13 +182,12 @@ class Follower(threading.Thread):
         proposals.submit(encode_standby(command))
         return decode(StandbyState, proposals.finish()[1])
 
-    def _copy(self, reason: str) -> None:
+    def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
         _LOG.info("copying %s: %s", ",".join(self._settings.endpoints), reason)
         self._progress.error = f"copying the primary: {reason}"
-        header = self._source.read_header()
-        with self._read_ahead(header.revision) as backlog:
-            revision = self._load_copy(header.cluster_id, backlog)
+        with self._read_ahead(header, header.revision) as backlog:
+            revision = self._load_copy(header, backlog)
             if revision < header.revision:
                 raise NotAppliedError("the snapshot is of a member that lags")
             _LOG.info("copied the primary up to revision %d", revision)
@@ -185,10 +195,12 @@ class Follower(threading.Thread):
             course = Course(standing, self._source.read_header(), self._source.has_compacted)
             self._take(course, backlog)
 
-    def _load_copy(self, source_id: int, backlog: Backlog) -> int:
+    def _load_copy(self, header: ResponseHeader, backlog: Backlog) -> int:
         """Read a snapshot first: what is here can be read until then. Returns its revision."""
+        source, source_id = self._source.pin(header), header.cluster_id
         try:
-            self._source.save_snapshot(self._spool)
+            with closing(source.client):
+                source.save_snapshot(self._spool)
             backlog.demand()
             state = self._begin(source_id)
             proposals = Proposals(self._host, term=self._term)

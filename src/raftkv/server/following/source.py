@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Generator, Sequence
+from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
@@ -11,7 +13,7 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, rows_of
-from etcdwire.protobuf import decode
+from etcdwire.protobuf import decode, encode
 from kvclient import (
     Client,
     ClientTLS,
@@ -21,6 +23,7 @@ from kvclient import (
     Unavailable,
 )
 from kvclient.archive.changes import pull_changes
+from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
 from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor
@@ -32,6 +35,11 @@ from raftkv.snapshot.source import check_hash
 
 TIMEOUT_S: Final = 10.0
 ALL_KEYS: Final = (b"\0", b"\0")
+LAG_S: Final = 1.0
+"""Behind a load balancer a new connection may lead to a member that lags: it has so long."""
+LAG_PAUSE_S: Final = 0.05
+REPLACED: Final = "another cluster answers than a moment ago, or a member that lacks revisions"
+_STATUS: Final = b"/etcdserverpb.Maintenance/Status"
 
 
 class RowCursor(Cursor):
@@ -54,7 +62,10 @@ class RowCursor(Cursor):
 class Source:
     """Calls of one thread."""
 
-    def __init__(self, settings: FollowSettings) -> None:
+    def __init__(self, settings: FollowSettings, seen: m.ResponseHeader | None = None) -> None:
+        """``seen``: changes and snapshots come only from this cluster, at this revision or later."""
+        self._settings = settings
+        self._seen = seen
         password_file = settings.password_file
         self.client = Client(
             settings.endpoints,
@@ -64,6 +75,38 @@ class Source:
             password=lambda: Path(password_file).read_text().rstrip("\n") if password_file else "",
         )
         self._connection: Connection | None = None
+
+    def pin(self, seen: m.ResponseHeader) -> Source:
+        """Another one, for the member that has just answered with this header."""
+        return Source(replace(self._settings, endpoints=(self.client.preferred_endpoint,)), seen)
+
+    def _dial(self) -> Connection:
+        """A connection to the cluster that was seen. Each new one may lead to another cluster, or to
+        one that has lost its data since.
+
+        Raises:
+            Unavailable: it does.
+        """
+        connection = self.client.dial()
+        try:
+            until_s = time.monotonic() + LAG_S
+            while not self._is_as_seen(connection):
+                if time.monotonic() > until_s:
+                    raise Unavailable(REPLACED, connection.endpoint)  # noqa: TRY301 - it is closed
+                time.sleep(LAG_PAUSE_S)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def _is_as_seen(self, connection: Connection) -> bool:
+        seen = self._seen
+        if seen is None:
+            return True
+        request, metadata = encode(m.StatusRequest()), self.client.metadata()
+        answer = decode(m.StatusResponse, connection.unary(_STATUS, request, TIMEOUT_S, metadata))
+        header = answer.header or m.ResponseHeader()
+        return header.cluster_id == seen.cluster_id and header.revision >= seen.revision
 
     def recover(self, error: Exception) -> None:
         """Make ready for another attempt after an error.
@@ -112,7 +155,7 @@ class Source:
         """
         client = self.client
         cursor = RowCursor(*ALL_KEYS, start_revision, is_exact=True)
-        connection = client.dial()
+        connection = self._dial()
         self._connection = connection
         try:
             if is_over():
@@ -141,9 +184,8 @@ class Source:
         """
         try:
             if read_status(self.client) is not None:
-                yield from takewhile(
-                    lambda _: not is_over(), pull_changes(self.client, start_revision)
-                )
+                pulled = pull_changes(self.client, start_revision, self._dial)
+                yield from takewhile(lambda _: not is_over(), pulled)
                 return
             yield from self.watch(start_revision, is_over)
         except RequestError as error:
@@ -163,7 +205,11 @@ class Source:
         """
         path.unlink(missing_ok=True)
         with path.open("xb") as file:
-            self.client.snapshot(file.write)
+            if self._seen is None:
+                self.client.snapshot(file.write)
+            else:
+                metadata = self.client.metadata()
+                receive_snapshot(self._dial(), file.write, metadata)
         check_hash(path)
 
     def has_compacted(self, revision: int) -> bool:
