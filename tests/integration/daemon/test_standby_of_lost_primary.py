@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kvclient import Client
+from kvclient import Client, RequestError
 from kvclient.archive.folder import list_spans
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
@@ -162,6 +162,34 @@ def test_a_primary_may_lose_its_data_at_any_step_towards_a_copy(
                     assert client.get("a") == b"kept"
                 if b"/Snapshot" in calls[-1]:
                     break
+
+
+def test_the_data_stays_also_after_the_primary_s_addresses_have_changed(tmp_path: Path) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        Switchboard(primary.endpoints[0]) as address,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        for number in range(20):
+            source.put("a", str(number))
+        wait_equal(client, source)
+        standby.kill()
+        standby.members[0].arguments[-1] = address.url
+        standby.start_members()
+        source.put("a", "kept")
+        wait_equal(client, source)
+        standby.kill()
+        lose_data(primary)
+        primary.start_members()
+        with primary.client() as anew:
+            anew.put("heartbeat", "1")
+        standby.start_members()
+        wait_told(client, "no more than half")
+        assert client.get("a") == b"kept"
+        with pytest.raises(RequestError, match=f"write to its primary, {address.url}"):
+            client.put("a", "mine")
 
 
 def test_a_stranger_among_the_endpoints_is_not_taken_over_from(

@@ -291,6 +291,8 @@ def _take_rows(
         if command.after > revision:
             return VOID
         rows = [row for row in decode_rows(command.rows) if revision_of(row) > revision]
+        # Former versions keep the first addresses. No checksum covers them, and no command asks.
+        state.other = command.other or state.other
     else:
         return VOID
     for lease in command.leases:

@@ -46,13 +46,17 @@ class Standing:
 def find_loss(standing: Standing, revision: int, endpoints: str) -> str:
     """Why a primary at this revision is not to take the place of what is here; empty if it may.
 
-    One that lost its data is empty only until a client writes. Who names other endpoints than at the
-    last copy, or lets this cluster retire, gives its data up.
+    One that lost its data is empty only until a client writes. Who names none of the endpoints that
+    were followed last, or lets this cluster retire, gives its data up.
     """
     if revision <= 1 < standing.revision:
         return "the primary is empty, and may have lost its data: what is here stays"
-    is_as_before = (standing.state.phase, standing.state.other) == (Phase.FOLLOWING, endpoints)
-    if is_as_before and 2 * revision <= standing.revision:
+    is_as_before = not set(standing.state.other.split(",")).isdisjoint(endpoints.split(","))
+    if (
+        standing.state.phase == Phase.FOLLOWING
+        and is_as_before
+        and 2 * revision <= standing.revision
+    ):
         return (
             "the primary has no more than half of the revisions that are here, and may have lost its "
             "data: what is here stays. `standby promote --force` lets this cluster take over; "

@@ -115,6 +115,7 @@ class Follower(threading.Thread):
         header = source.read_header()
         try:
             course = Course(standing, header, source.has_compacted)
+            self._note_endpoints(standing.state)
             with self._read_ahead(header, course.start_revision) as backlog:
                 self._take(course, backlog)
         except NewCopyNeeded as found:
@@ -125,6 +126,15 @@ class Follower(threading.Thread):
         standing, header = ask_loop(self._host, self._look), source.read_header()
         self._demand_source(standing, header)
         self._copy(reason, header)
+
+    def _note_endpoints(self, state: StandbyState) -> None:
+        """Replicate where the primary is reached, if that has changed: ``find_loss`` asks for it."""
+        name = ",".join(self._settings.endpoints)
+        if name != state.other:
+            proposals = Proposals(self._host, term=self._term)
+            command = StandbyCommand(StandbyOp.ROWS, state.number, other=name)
+            proposals.submit(encode_standby(command))
+            proposals.finish()
 
     def _demand_source(self, standing: Standing, header: ResponseHeader) -> None:
         """Keep what is here unless the cluster that has just answered may take its place.

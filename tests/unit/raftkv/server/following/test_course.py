@@ -77,6 +77,7 @@ def test_a_primary_that_lost_most_revisions_is_copied_only_on_request() -> None:
     following = Standing(StandbyState(Phase.FOLLOWING, other="http://p"), 100)
     assert "half" in find_loss(following, 50, "http://p")
     assert not find_loss(following, 51, "http://p")
+    assert "half" in find_loss(following, 50, "http://added,http://p")
     assert not find_loss(following, 2, "http://another")
     retired = Standing(StandbyState(Phase.RETIRED, other="http://p"), 100)
     assert not find_loss(retired, 2, "http://p")
