@@ -24,6 +24,8 @@ READS: dict[bytes, Message] = {
     b"/etcdserverpb.KV/Range": m.RangeRequest(b"a"),
     RANGE_STREAM: m.RangeRequest(b"a"),
     b"/etcdserverpb.KV/Txn": m.TxnRequest([m.Compare(key=b"a")]),
+    b"/etcdserverpb.Lease/LeaseTimeToLive": m.LeaseTimeToLiveRequest(5),
+    b"/etcdserverpb.Lease/LeaseLeases": m.LeaseLeasesRequest(),
     b"/v3electionpb.Election/Leader": ml.LeaderRequest(b"office"),
     b"/v3electionpb.Election/Observe": ml.LeaderRequest(b"office"),
 }

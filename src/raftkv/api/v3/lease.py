@@ -10,7 +10,7 @@ from etcdwire.errors import ApiError, Code, RequestError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import DecodeError, decode_request, encode, encode_varint
 from raftkv.api.access import Caller, Level, admit
-from raftkv.api.calls import AlteredCall, Call, demand_keys, propose, read
+from raftkv.api.calls import AlteredCall, Call, demand_keys, find_stale_refusal, propose, read
 from raftkv.api.host import Host, error_of
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.auth.policy import check_lease_keys
@@ -159,8 +159,8 @@ def time_to_live(host: Host, call: Call, data: bytes) -> None:
     request = decode_request(m.LeaseTimeToLiveRequest, data)
 
     def ask(call: Call) -> None:
-        if host.machine.kv.refusal is not None:
-            call.fail(host.machine.kv.refusal)
+        if (refusal := find_stale_refusal(host)) is not None:
+            call.fail(refusal)
             return
         waiter = _TimeToLive(host, call, request)
         host.ask_lease(LeaseAsks.TIME_TO_LIVE, request.ID, waiter)
@@ -215,8 +215,8 @@ def leases(host: Host, call: Call, data: bytes) -> None:
     decode_request(m.LeaseLeasesRequest, data)
 
     def answer(call: Call) -> None:
-        if host.machine.kv.refusal is not None:
-            call.fail(host.machine.kv.refusal)
+        if (refusal := find_stale_refusal(host)) is not None:
+            call.fail(refusal)
             return
         head = host.headers.encode(host.machine.kv.revision, host.term)
         rights = None if call.identity is None else call.identity.rights
