@@ -15,6 +15,7 @@ from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse
 from kvclient import Client, KvClientError, RequestError
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosing import find_span
+from raftkvctl.cluster.reaching import connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.progress import with_progress
@@ -81,7 +82,7 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
             missing.append(f"{name} has not started yet")
             continue
         try:
-            with connect(options, member.client_urls[0]) as one:
+            with connect_member(options, member) as one:
                 found, gaps = _ask(one, wanted, name)
                 records += found
                 missing += [f"{gap}: changes may be missing" for gap in gaps]

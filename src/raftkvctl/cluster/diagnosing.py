@@ -23,6 +23,7 @@ from raftkvctl.cluster.diagnosis import (
     find_problems,
     find_usual_clock,
 )
+from raftkvctl.cluster.reaching import connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.options import Options, UsageError, connect
 
@@ -127,7 +128,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
             continue
         after_ms = 0
         try:
-            with connect(options, member.client_urls[0]) as one:
+            with connect_member(options, member) as one:
                 while True:
                     request = SamplesRequest(after_ms, END_MS)
                     asked_ms = _now_ms()

@@ -67,9 +67,13 @@ def _find_reader(options: Options) -> tuple[Options, m.StandbyStatusResponse]:
                 )
         except KvClientError:
             continue
-        if found.is_reader:
+        if found.is_reader and _cluster_of(found) == _cluster_of(answer):
             return replace(options, endpoints=(url,)), found
     return options, answer
+
+
+def _cluster_of(answer: m.StandbyStatusResponse) -> int:
+    return answer.header.cluster_id if answer.header is not None else 0
 
 
 def _ask_reader(

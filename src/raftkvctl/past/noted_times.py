@@ -16,7 +16,8 @@ from etcdwire.errors import Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.times import format_time
-from raftkvctl.options import Options, connect
+from raftkvctl.cluster.reaching import connect_member
+from raftkvctl.options import Options
 
 TIMEOUT_S: Final = 1.0
 """For the other members: what one of them does not tell, another one may."""
@@ -95,7 +96,7 @@ class NotedTimes:
                 continue
             with (
                 contextlib.suppress(KvClientError),
-                connect(options, member.client_urls[0]) as other,
+                connect_member(options, member) as other,
             ):
                 found = _ask(other)
                 self._members += [found] if found else []
