@@ -11,7 +11,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from etcdwire.changes.rows import Row, key_of, revision_of
+from etcdwire.changes.rows import Row, key_of
 from etcdwire.data_classes import frozen
 from kvclient.archive import ArchiveError
 from raftkv.backend import schema
@@ -154,8 +154,8 @@ def restore(
         raise UsageError(str(error)) from None
 
 
-def find_end(path: Path, continuation: Continuation) -> int:
-    """See whether changes continue a snapshot, without making anything; returns its revision.
+def demand_end(path: Path, continuation: Continuation) -> None:
+    """See whether changes continue a snapshot, without making anything.
 
     Raises:
         UsageError: the snapshot is damaged, or changes are missing.
@@ -174,7 +174,6 @@ def find_end(path: Path, continuation: Continuation) -> int:
             )  # the first shows whose history it is
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
-    return revision_of(newest)
 
 
 def replay(path: Path, target: Path, continuation: Continuation) -> None:

@@ -129,18 +129,20 @@ def _write_metrics(file: Path | None, revision: int, second: int) -> None:
 def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
     if options.output not in ("simple", "json"):
         printing.refuse(options.output)
-    from raftkvctl.offline.restore import find_end  # noqa: PLC0415 - takes a while
+    from raftkvctl.offline.restore import demand_end  # noqa: PLC0415 - takes a while
 
     found = verify(folder)
     reaching, lines = [], []
     for path in snapshots:
         wanted = Continuation(folder, 0, 0, found.damaged)
         try:
-            revision = find_end(path, wanted)
+            demand_end(path, wanted)
         except UsageError as error:
             lines.append(f"{path}: {str(error).removeprefix(f'{path}: ')}")
         else:
             reaching.append(str(path))
+            assert wanted.history is not None, "it was followed"
+            revision = wanted.history.revision
             lines.append(f"{path}: revision {revision}, reaches the end, {wanted.revision}")
     gaps = [Span(one.last + 1, two.first - 1) for one, two in pairwise(found.runs)]
     if options.output == "json":

@@ -278,6 +278,31 @@ def test_a_snapshot_that_a_restore_refuses_does_not_reach_the_end(
     assert f"\n{rotten}: the hash does not match" in done.stdout
 
 
+def test_a_snapshot_has_the_revision_that_a_restore_raised(tmp_path: Path) -> None:
+    before, raised, changes = tmp_path / "before.db", tmp_path / "raised.db", tmp_path / "changes"
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        (member,) = cluster.members
+        client.put("a", "1")
+        control("--endpoints", member.client_url, "snapshot", "save", str(before))
+        cluster.kill()
+        shutil.rmtree(tmp_path / member.name)
+        control(
+            "snapshot", "restore", str(before), "--name=m0", f"--data-dir={tmp_path / 'm0'}",
+            f"--initial-cluster=m0={member.peer_url}", "--bump-revision=1000", "--mark-compacted",
+            f"--initial-advertise-peer-urls={member.peer_url}",
+        )  # fmt: skip
+        cluster.start_members()
+        archiving = start_archive(cluster.endpoints, changes)
+        try:
+            control("--endpoints", member.client_url, "snapshot", "save", str(raised))
+            client.put("a", "2")
+            wait_for(lambda: list_spans(changes), 10, "it is archived")
+        finally:
+            stop_archive(archiving)
+    said = control("archive", str(changes), "--verify", str(raised))
+    assert f"{raised}: revision 1002, reaches the end, 1003" in said
+
+
 def _span(path: Path) -> Span:
     first, last = path.stem.split("-")
     return Span(int(first), int(last))
