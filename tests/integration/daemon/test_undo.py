@@ -5,16 +5,19 @@ from __future__ import annotations
 import base64
 import json
 import re
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
-from kvclient import Client
+from kvclient import Client, KvClientError
 from kvclient.archive.times import format_time, parse_time
+from raftkv.server.samples.times import OFF_S
 from raftkvctl.__main__ import run
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
@@ -270,3 +273,46 @@ def test_back_to_a_time_that_other_members_know(
             assert client.get("t/a") == b"1"
             assert run([*back, format_time(began - 86400)]) == 1
             assert "since when m" in capsys.readouterr().err
+
+
+def test_a_time_is_exact_although_the_leader_was_frozen(tmp_path: Path, capsys: Output) -> None:
+    """Others go on writing while it stands still, and it is the one that is asked afterwards."""
+    writes: dict[int, tuple[float, float]] = {}
+    """By revision: when it was sent, and when it was acknowledged."""
+    with Cluster("raftkv", tmp_path, 3) as cluster:
+        frozen, *_ = cluster.members
+        cluster.lead(frozen)
+        assert frozen.process is not None
+        with Client(cluster.endpoints[1:], timeout_s=1) as client:
+
+            def write_for(seconds: int) -> None:
+                until_s = time.time() + seconds
+
+                def write() -> bool:
+                    sent_s = time.time()
+                    with suppress(KvClientError):
+                        revision = client.put("t", "1")
+                        writes[revision] = sent_s, time.time()
+                    return sent_s > until_s
+
+                wait_for(write, seconds + 5, "the time has come")
+
+            write_for(3)
+            began = int(time.time())
+            frozen.process.send_signal(signal.SIGSTOP)
+            write_for(6)
+            frozen.process.send_signal(signal.SIGCONT)
+            write_for(3)
+        told = 0
+        for second in range(began, int(time.time()) - 1):
+            back = ["revert", "t", "--dry-run", "--to-time", format_time(second)]
+            code = run(["--endpoints", frozen.client_url, *back])
+            said = capsys.readouterr()
+            if code:
+                assert "name a revision" in said.err
+                continue
+            told += 1
+            revision = int(re.findall(r"back to revision (\d+)", said.out)[0])
+            for made, (sent_s, done_s) in writes.items():
+                assert sent_s < second + OFF_S if made <= revision else done_s > second - OFF_S
+        assert told >= 3
