@@ -82,6 +82,7 @@ class AsyncClient(
         self._metadata = login.metadata_before_login(username, token)
         """The token as a header; None before the login."""
         self._login = SharedTask[Metadata]()
+        self._doubt = login.Doubt()
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed_count = 0
         """How often it was closed: who began before ends, and new calls connect again."""
@@ -262,6 +263,7 @@ class AsyncClient(
                 if self.closed_count != closed_count:
                     raise
                 resumption.failed(error, loop.time())
+                self._doubt_login(error, login_metadata)
                 self._preference.leave(endpoint)
             await asyncio.sleep(resumption.next_pause_s())
 
@@ -339,6 +341,9 @@ class AsyncClient(
         metadata = await self._authenticate(deadline_s)
         try:
             return await call(metadata)
+        except Unavailable as error:
+            self._doubt_login(error, metadata)
+            raise
         except RequestError as error:
             if not self._needs_login(error, metadata):
                 raise
@@ -346,14 +351,31 @@ class AsyncClient(
 
     async def _authenticate(self, deadline_s: float) -> Metadata:
         """The header of whoever is logged in, after a login if necessary: one for all tasks."""
-        if self._metadata is not None:
-            return self._metadata
+        metadata = self._metadata
+        if metadata is not None and not self._doubt.take(metadata):
+            return metadata
+        loop = asyncio.get_running_loop()
+        left_s = deadline_s - loop.time()
+        if metadata is None:
+            return await self._share_login(left_s)
+        closed_count = self.closed_count
+        with contextlib.suppress(Unavailable):
+            metadata = await self._share_login(left_s * login.DOUBT_SHARE)
+            self._doubt.end(loop.time())
+        self._check_is_open(closed_count)
+        return metadata
+
+    async def _share_login(self, left_s: float) -> Metadata:
         self._enter_loop()
-        left_s = deadline_s - asyncio.get_running_loop().time()
         try:
             return await self._login.result(self._log_in, left_s)
         except asyncio.TimeoutError:
             raise Unavailable("no answer to the login") from None
+
+    def _doubt_login(self, error: Unavailable, metadata: Metadata) -> None:
+        """Nobody answered to these headers: the next call may try a new login (``login.Doubt``)."""
+        if self._username:
+            self._doubt.note(error, metadata, asyncio.get_running_loop().time())
 
     def _needs_login(self, error: KvClientError, metadata: Metadata) -> bool:
         """Whether a new login may mend an error; the next call then makes one."""

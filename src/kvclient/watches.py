@@ -261,6 +261,7 @@ class Watch:
         resumption.failed(error, time.monotonic())
         if not resumption.has_begun:
             self._client.on_retry(error)
+        self._client.doubt_login(error, self._metadata)
         self._client.next_endpoint()
 
     def _can_begin_there(self, error: CompactedError) -> bool:

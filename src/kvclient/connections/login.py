@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
 from etcdwire import messages_auth as ma
 from etcdwire.errors import Code
 from etcdwire.protobuf import decode, encode
-from kvclient.errors import KvClientError, LoginError, RequestError
+from kvclient.connections.failover import SAY_LITTLE
+from kvclient.errors import KvClientError, LoginError, RequestError, Unavailable
 from kvclient.methods.answers import Metadata
 
 Password = str | Callable[[], str]
@@ -19,6 +21,40 @@ PATH = b"/etcdserverpb.Auth/Authenticate"
 _ENDED: Final = ("invalid auth token", "user name is empty", "auth store is old")
 """What etcd says of a token that expired, that is missing since auth was enabled, or that was signed
 before users or roles changed."""
+DOUBT_PAUSE_S: Final = 10.0
+"""After a login that silence led to: a cluster that is slow has no use for more of them."""
+DOUBT_SHARE: Final = 0.5
+"""Of a call's time, for such a login."""
+
+
+class Doubt:
+    """Whether silence may be due to the token.
+
+    An etcd that was restored gives no answer to a token from before: it waits for the entry that the
+    token names. So the next call tries a login first. The token stays until there is a new one, as a
+    login needs a quorum, and some calls do not.
+    """
+
+    def __init__(self) -> None:
+        self._token: Metadata | None = None
+        self._renewed_s = -math.inf
+
+    def note(self, error: Unavailable, metadata: Metadata, now_s: float) -> None:
+        """Nobody answered to a call with these headers."""
+        is_silence = error.message.startswith(SAY_LITTLE)
+        if metadata and is_silence and now_s - self._renewed_s > DOUBT_PAUSE_S:
+            self._token = metadata
+
+    def take(self, metadata: Metadata) -> bool:
+        """Whether to try a login in the place of this token; only one caller does."""
+        if self._token is not metadata:
+            return False
+        self._token = None
+        return True
+
+    def end(self, now_s: float) -> None:
+        """That login has succeeded."""
+        self._renewed_s = now_s
 
 
 def metadata_before_login(username: str, token: str) -> Metadata | None:

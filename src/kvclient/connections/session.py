@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from collections.abc import Callable, Sequence
@@ -94,6 +95,11 @@ class Session(Calls):
         self._login.forget(metadata)
         return True
 
+    def doubt_login(self, error: Unavailable, metadata: Metadata) -> None:
+        """Nobody answered to these headers: the next call may try a new login (``login.Doubt``)."""
+        if self._username:
+            self._login.doubt.note(error, metadata, time.monotonic())
+
     def dial(self, timeout_s: float | None = None) -> Connection:
         """Open a connection for the caller alone, to the endpoint that answered last.
 
@@ -164,6 +170,9 @@ class Session(Calls):
         metadata = self._authenticate(deadline_s)
         try:
             return call(metadata)
+        except Unavailable as error:
+            self.doubt_login(error, metadata)
+            raise
         except RequestError as error:
             if not self.needs_login(error, metadata):
                 raise
@@ -171,7 +180,13 @@ class Session(Calls):
 
     def _authenticate(self, deadline_s: float) -> Metadata:
         """The header of whoever is logged in, after a login if necessary."""
-        return self._login.get(lambda: self._log_in(deadline_s), deadline_s)
+        metadata = self._login.get(lambda: self._log_in(deadline_s), deadline_s)
+        if self._login.doubt.take(metadata):
+            now_s = time.monotonic()
+            with contextlib.suppress(Unavailable):
+                until_s = now_s + (deadline_s - now_s) * login.DOUBT_SHARE
+                return self._login.replace(self._log_in(until_s))
+        return metadata
 
     def _log_in(self, deadline_s: float) -> Metadata:
         """Get a token; none is needed while auth is off."""

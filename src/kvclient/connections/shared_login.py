@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
+from kvclient.connections.login import Doubt
 from kvclient.coordination.forks import ProcessLock
 from kvclient.errors import Unavailable
 from kvclient.methods.answers import Metadata
@@ -21,6 +22,7 @@ class SharedLogin:
         self._metadata = metadata
         """The token as a header; None before the login."""
         self._turn = ProcessLock()
+        self.doubt = Doubt()
 
     def get(self, log_in: Callable[[], Metadata], deadline_s: float) -> Metadata:
         """The token, after a login if there is none.
@@ -44,6 +46,12 @@ class SharedLogin:
         finally:
             if taken and taken[0]:
                 turn.release()
+
+    def replace(self, metadata: Metadata) -> Metadata:
+        """Go on with a new token in the place of one that was doubted; returns it."""
+        self._metadata = metadata
+        self.doubt.end(time.monotonic())
+        return metadata
 
     def forget(self, metadata: Metadata) -> None:
         """This token has ended; another thread may have a new one already."""

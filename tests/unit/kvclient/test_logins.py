@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from etcdwire.errors import Code
-from kvclient import RequestError
+from kvclient import RequestError, Unavailable
 from kvclient.connections import shared_login
-from kvclient.connections.login import is_to_be_renewed, metadata_before_login
+from kvclient.connections.login import Doubt, is_to_be_renewed, metadata_before_login
 from kvclient.connections.shared_login import SharedLogin
 from tests.kit.interrupts import interrupt_everywhere
 
@@ -60,3 +60,16 @@ def test_an_interrupt_leaves_the_login_to_the_next_thread() -> None:
         assert tokens == [SENT], f"moment {number}"
         login.forget(SENT)
     assert number > 5
+
+
+def test_silence_leads_to_one_login_in_a_while() -> None:
+    doubt, silence = Doubt(), Unavailable("no answer within 5.0 s")
+    doubt.note(Unavailable("etcdserver: no leader"), SENT, 0)
+    assert not doubt.take(SENT)
+    doubt.note(silence, SENT, 0)
+    assert [doubt.take(SENT), doubt.take(SENT)] == [True, False]
+    doubt.end(1)
+    doubt.note(silence, SENT, 6)
+    assert not doubt.take(SENT)
+    doubt.note(silence, SENT, 12)
+    assert doubt.take(SENT)

@@ -38,8 +38,8 @@ from kvclient.watches import Cursor
 from tests.kit.strict_server import Line, StrictServer
 
 FOR_WATCHES_AND_LOCKS = {
-    "clone", "dial", "dial_any", "log_in_again", "metadata", "needs_login", "next_endpoint",
-    "share_s",
+    "clone", "dial", "dial_any", "doubt_login", "log_in_again", "metadata", "needs_login",
+    "next_endpoint", "share_s",
 }  # fmt: skip
 """What the blocking client's threads need."""
 
