@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import gzip
 import stat
@@ -16,6 +17,8 @@ PIECE_BYTES: Final = 8 << 20
 """Looked through at a time, in some 50 ms."""
 READ_BYTES: Final = 64 << 10
 """What a damaged archive may keep of the bytes before the damage."""
+HEAD_BYTES: Final = 40
+"""Have the time of the first line, and no line is shorter."""
 
 
 @frozen
@@ -77,8 +80,16 @@ class AuditFiles:
             except OSError:
                 continue
             if stat.S_ISREG(status.st_mode) and status.st_mtime * 1000 >= since_ms:
-                found.append((path != self._path, -status.st_mtime_ns, status.st_ino, path))
+                number = status.st_ino ^ _hash_head(path) << 31
+                found.append((path != self._path, -status.st_mtime_ns, number, path))
         return [(number, path) for _, _, number, path in sorted(found)]
+
+
+def _hash_head(path: Path) -> int:
+    """Tells a file from the deleted one whose inode it got."""
+    with contextlib.suppress(OSError), path.open("rb", buffering=0) as file:
+        return zlib.crc32(file.read(HEAD_BYTES))
+    return 0
 
 
 def _read_piece(path: Path, offset: int) -> tuple[bytes, bool]:

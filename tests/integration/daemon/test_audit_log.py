@@ -18,6 +18,7 @@ import pytest
 
 from kvclient import Client, KvClientError, put
 from raftkv.api.audit.lines import dropped_line
+from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
@@ -143,6 +144,19 @@ def test_the_bound_outlasts_a_mishap(mishap: str, tmp_path: Path) -> None:
             resource.prlimit(process.pid, resource.RLIMIT_NOFILE, limits)
             client.put("next", "")
         wait_for(lambda: file.exists() and not file.stat().st_size, 10, "a new file is begun")
+
+
+def test_a_search_does_not_take_the_newest_file_for_one_that_was_deleted(tmp_path: Path) -> None:
+    """ext4 gives a new file the inode of the last one that was deleted."""
+    file, oldest = tmp_path / "audit.log", tmp_path / "audit.log-20200101T000000Z-000"
+    oldest.write_text(dropped_line(1, 1e9))
+    files, wanted = AuditFiles(str(file)), (b"k", b"")
+    found = files.search(wanted, 0, 0, 0)
+    oldest.rename(file)
+    assert files.search(wanted, 0, found.next_file_id, 0) == found
+    file.write_text(dropped_line(1, 2e9))
+    with pytest.raises(RotatedError):
+        files.search(wanted, 0, found.next_file_id, found.next_offset)
 
 
 def test_half_a_line_takes_no_other_with_it(tmp_path: Path) -> None:
