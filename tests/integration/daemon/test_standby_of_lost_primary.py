@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -17,7 +17,7 @@ from kvclient.archive.folder import list_spans
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.kit.engines import engine
-from tests.kit.servers import Cluster, free_ports
+from tests.kit.servers import Cluster, Process, command_of, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
@@ -190,6 +190,40 @@ def test_the_data_stays_also_after_the_primary_s_addresses_have_changed(tmp_path
         assert client.get("a") == b"kept"
         with pytest.raises(RequestError, match=f"write to its primary, {address.url}"):
             client.put("a", "mine")
+
+
+@pytest.mark.parametrize("engine", [engine("etcd"), engine("newest")])
+def test_a_watch_that_a_proxy_resumes_mixes_no_histories(engine: str, tmp_path: Path) -> None:
+    """The connection to etcd's proxy outlasts the primary, and the watch just waits for its revision."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    (tmp_path / "standby").mkdir()
+    with Cluster(engine, tmp_path) as primary, primary.client() as source:
+        arguments = [
+            *(command_of(engine) or ()), "grpc-proxy", "start", f"--listen-addr={address}",
+            f"--endpoints={primary.endpoints[0]}", f"--advertise-client-url={address}",
+            f"--data-dir={tmp_path / 'proxy'}",
+        ]  # fmt: skip
+        proxy = Process("proxy", arguments, f"http://{address}", "", tmp_path / "proxy.log")
+        flags = ("--follow", proxy.client_url)
+        with (
+            ExitStack() as stack,
+            Cluster("raftkv", tmp_path / "standby", flags=flags) as standby,
+            standby.client() as client,
+        ):
+            proxy.start()
+            stack.callback(proxy.kill)
+            for _ in range(2):  # copied, then watched
+                for _ in range(10):
+                    source.put("before", "1")
+                wait_equal(client, source)
+            lose_data(primary)
+            primary.start_members()
+            wait_for(lambda: "lost" in " ".join(client.status().errors), 20, "it has noticed")
+            with primary.client() as anew:
+                for _ in range(30):
+                    anew.put("after", "1")
+                wait_for(lambda: client.status().revision == 31, 20, "it follows again")
+                wait_equal(client, anew)
 
 
 def test_a_stranger_among_the_endpoints_is_not_taken_over_from(

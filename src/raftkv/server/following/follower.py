@@ -166,7 +166,7 @@ class Follower(threading.Thread):
     def _take(self, course: Course, backlog: Backlog) -> None:
         """Replicate changes until they end."""
         proposals = Proposals(self._host, self._break, self._term)
-        self._progress.error = ""
+        self._progress.error, self._progress.end_changes = "", backlog.stop
         for cluster_id, rows in backlog.changes():
             if self._has_ended():
                 return

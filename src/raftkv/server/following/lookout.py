@@ -113,6 +113,8 @@ class Lookout(threading.Thread):
                 self.source.recover(error)
                 if str(error) == FOREIGN:  # perhaps only this member began anew
                     self.source.client.next_endpoint()
+                    # A proxy resumes a watch by itself, also in another history.
+                    self._progress.end_changes()
             except Exception:  # noqa: BLE001 - our bug: the member serves on
                 _LOG.exception("asking the primary failed")
         self.source.client.close()

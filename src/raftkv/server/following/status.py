@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 SILENT_S: Final = 3.0
@@ -24,6 +25,8 @@ class Progress:
         """Why the primary did not answer when it was asked last."""
         self.is_switching = False
         """Whether this member has stopped the primary to take over from it."""
+        self.end_changes: Callable[[], None] = lambda: None
+        """Ends the connection over which changes are taken: the next one compares both histories."""
         self.turn = threading.Lock()
         """Of who brings what no watch tells, from asking until it is replicated: older answers never
         replace newer ones."""
