@@ -203,9 +203,10 @@ class LongCall:
     def __init__(self, call: Call) -> None:
         self._call = call
         self.is_open = True
-        call.on_close(self._give_up)
+        call.on_close(self)
 
-    def _give_up(self) -> None:
+    def __call__(self) -> None:
+        """The caller has given up."""
         self.is_open = False
 
     def end(self) -> Call:

@@ -16,7 +16,7 @@ from etcdwire.texts.json_v3 import DocumentSplitter, JsonError, dumps, loads, to
 from raftkv.api.access import Level, admit, caller_of, dispatch
 from raftkv.api.audit.calls import audit, audit_messages, sender_of
 from raftkv.api.audit.lines import Sender
-from raftkv.api.calls import BodyWriter, Call, GatheredBody
+from raftkv.api.calls import BodyWriter, Call, GatheredBody, LongCall
 from raftkv.api.host import Host
 from raftkv.api.pages.http import (
     JSON,
@@ -166,16 +166,25 @@ def _nothing() -> None:
 class _JsonCall:
     """A unary call whose answer is JSON."""
 
-    __slots__ = ("_reply", "_response")
+    __slots__ = ("_is_waiting", "_reply", "_response")
     identity: Final = None
 
     def __init__(self, reply: HttpReply, response: type[Message]) -> None:
         self._reply = reply
         self._response = response
+        self._is_waiting = False
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
-        """See ``calls.Call``."""
-        self._reply.on_close(callback or _nothing)
+        """See ``calls.Call``.
+
+        What merely takes long is answered all the same: a client of HTTP/1.1 that has closed its
+        half of the connection may still listen.
+        """
+        if callback is not None and not isinstance(callback, LongCall):
+            self._is_waiting = True
+            self._reply.on_close(callback)
+        elif self._is_waiting:
+            self._reply.on_close(_nothing)
 
     def begin(self, length: int) -> BodyWriter:  # noqa: ARG002 - see ``Call``
         """See ``Call``."""

@@ -18,6 +18,7 @@ from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from kvclient import Client
 from tests.integration.daemon.test_nothing_blocks import LAG_MAX_S, longest_lag_s
+from tests.integration.daemon.test_special_requests import ask as ask_and_half_close
 from tests.kit.servers import Cluster
 from tests.kit.wire import Wire
 from tests.kit.writer import MIB, TimedWriter, fill
@@ -41,6 +42,30 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
                 ]
                 client.txn(m.TxnRequest([], puts))
         yield cluster.endpoints[0]
+
+
+@pytest.mark.parametrize(
+    ("path", "asked", "shown"),
+    [
+        (
+            "kv/range",
+            {"key": "AA==", "range_end": "AA==", "limit": 1, "serializable": True},
+            b'"count":"6000"',
+        ),
+        (
+            "kv/range",
+            {"key": "AA==", "range_end": "AA==", "serializable": True},
+            b'"count":"6000"',
+        ),
+        ("maintenance/hashkv", {}, b'"hash":'),
+    ],
+)
+def test_a_client_that_has_said_all_gets_a_long_answer(
+    endpoint: str, path: str, asked: dict[str, object], shown: bytes
+) -> None:
+    body = json.dumps(asked)
+    request = f"POST /v3/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+    assert shown in ask_and_half_close(int(endpoint.rpartition(":")[2]), request.encode())
 
 
 def ask(endpoint: str, request: m.RangeRequest) -> m.RangeResponse:

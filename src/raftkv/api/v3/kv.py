@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from etcdwire import errors
 from etcdwire import limits as wire_limits
@@ -18,7 +19,15 @@ from etcdwire.messages import (
 from etcdwire.protobuf import decode_request
 from etcdwire.usual_txn import UsualTxn, read_usual_txn
 from raftkv.api import limits
-from raftkv.api.calls import AlteredCall, Call, demand_keys, is_unidentified, propose, read
+from raftkv.api.calls import (
+    AlteredCall,
+    Call,
+    LongCall,
+    demand_keys,
+    is_unidentified,
+    propose,
+    read,
+)
 from raftkv.api.freshness import parse_age
 from raftkv.api.host import Host, error_of
 from raftkv.api.v3 import large_ranges
@@ -224,35 +233,14 @@ def _answer(host: Host, client: int, request: RangeRequest, call: Call) -> None:
     """Answer now, or when it is the client's turn."""
     keys = host.machine.kv.keys_at_most(request.key, request.range_end)
     if keys > limits.SHORT_KEYS:
-        _LongRange(host, client, request, call).begin()
+        host.turns.add(client, partial(_take_turn, host, client, request, LongCall(call)))
     else:
         _answer_now(host, client, request, call)
 
 
-class _LongRange:
-    """A range that waits for its client's turn."""
-
-    __slots__ = ("_call", "_client", "_host", "_is_wanted", "_request")
-
-    def __init__(self, host: Host, client: int, request: RangeRequest, call: Call) -> None:
-        self._host = host
-        self._client = client
-        self._request = request
-        self._call = call
-        self._is_wanted = True
-
-    def begin(self) -> None:
-        """Wait."""
-        self._call.on_close(self._give_up)
-        self._host.turns.add(self._client, self._take_turn)
-
-    def _give_up(self) -> None:
-        self._is_wanted = False
-
-    def _take_turn(self) -> None:
-        if self._is_wanted:
-            self._call.on_close(None)
-            _answer_now(self._host, self._client, self._request, self._call)
+def _take_turn(host: Host, client: int, request: RangeRequest, call: LongCall) -> None:
+    if call.is_open:
+        _answer_now(host, client, request, call.end())
 
 
 def _answer_now(host: Host, client: int, request: RangeRequest, call: Call) -> None:

@@ -132,7 +132,8 @@ class Http1Codec:
     def _answer_last(self) -> bool:
         """Nothing more will come; False when no handler has to know.
 
-        As in etcd a wait ends: a half-closed client cannot be distinguished from one that is gone.
+        As in etcd a wait ends: a half-closed client cannot be distinguished from one that is gone. An
+        answer that has an end of its own, such as a snapshot, goes on to it.
         """
         reply = self._reply
         if self._closing:
@@ -141,7 +142,7 @@ class Http1Codec:
             self._refuse(MessageRefusedError(400, "it ended before it was whole"))
         elif reply is None:
             self._closing = True
-        elif reply.is_streaming:
+        elif reply.is_streaming and (reply.is_waiting or self._body is not None):
             reply.finish()
         elif reply.is_waiting:
             return False
