@@ -6,7 +6,8 @@ cluster, and whose turn it is to restart.
 """
 
 import enum
-from dataclasses import dataclass, field
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
 from typing import NewType
 
 from etcd_charm.cluster.interfaces.client_messages import Refusal
@@ -234,6 +235,8 @@ class DataState(enum.Enum):
 
 DISK_FULL_BYTES = 64 << 20
 """With less than one segment of a log left, the next write may fail."""
+DISK_FULL_INODES = 16
+"""A log goes on in new files, and an engine that finds none gives up some of its own."""
 
 
 @frozen
@@ -245,11 +248,14 @@ class Disk:
     is_read_only: bool = False
     sync_p99_ms: int = 0
     """How long the engine's log syncs took lately, but for the longest in a hundred."""
+    lacks_inodes: bool = False
+    """It takes no further files, however many bytes are free."""
 
     @property
     def is_bad(self) -> bool:
         """Whether it takes no more: it is full, or read-only."""
-        return self.is_read_only or (bool(self.total_bytes) and self.free_bytes < DISK_FULL_BYTES)
+        lacks_bytes = bool(self.total_bytes) and self.free_bytes < DISK_FULL_BYTES
+        return self.is_read_only or self.lacks_inodes or lacks_bytes
 
 
 @frozen
@@ -303,6 +309,8 @@ class MemberView:
     """It takes connections and has not answered: its machine is busy, or its process hangs."""
     applied_index: int = 0
     """How far it has applied the log: the most caught-up member is the best heir."""
+    is_full: bool = False
+    """It has no room to write, so it may answer and yet be of no use to a quorum."""
 
 
 @frozen
@@ -354,6 +362,29 @@ class ClusterView:
     def learners(self) -> tuple[MemberView, ...]:
         """The members that catch up and do not vote yet."""
         return tuple(member for member in self.members if member.is_learner)
+
+    def mark_full(self, names: Collection[str]) -> "ClusterView":
+        """Return the view in which these members have no room to write, and all others have."""
+        members = tuple(replace(one, is_full=one.name in names) for one in self.members)
+        return replace(self, members=members)
+
+    def find_heir(self) -> MemberView | None:
+        """Return who is best to lead next: with room to write, and the most caught-up."""
+        others = [v for v in self.voters if v.is_reachable and v.member_id != self.leader_id]
+        return max(others, key=lambda v: (not v.is_full, v.applied_index, v.name), default=None)
+
+    def list_full_without(self, own: MemberView, *, is_leaving: bool) -> tuple[str, ...]:
+        """Return the members without room, if their lack would stop writes while this one is away.
+
+        A member that has no room itself is never needed: it may be on its way to a larger disk.
+        """
+        if own.is_full or own.is_learner:
+            return ()
+        others = [voter for voter in self.voters if voter.member_id != own.member_id]
+        able = sum(voter.is_reachable and not voter.is_full for voter in others)
+        if able > len(others if is_leaving else self.voters) // 2:
+            return ()
+        return tuple(sorted(voter.name for voter in others if voter.is_full))
 
     def find(self, unit: UnitName, peer_url: str) -> MemberView | None:
         """Return the member of a unit: by name, or by the host of its address while it never ran.

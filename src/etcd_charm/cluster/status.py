@@ -111,7 +111,7 @@ def describe(facts: Facts, plan: Plan) -> Report:
     if facts.has_lost_voters:
         return Report(Level.BLOCKED, VOTERS_LOST)
     if view is not None and facts.engine.is_running and not view.has_quorum:
-        report = _describe_no_quorum(view)  # also on the data of a unit that is gone
+        report = _describe_health(facts, view)  # also on the data of a unit that is gone
         if facts.engine.rebuild_state is RebuildState.FAILED and report.level is Level.BLOCKED:
             return Report(Level.BLOCKED, f"{report.message}, {REBUILD_FAILED}")
         return report
@@ -166,12 +166,14 @@ def _describe_cluster(view: ClusterView) -> Report:
 def _describe_health(facts: Facts, view: ClusterView) -> Report:
     """Return how the cluster is, also where its members answer and have no room to write."""
     health = _describe_cluster(view)
-    if not facts.bad_disks or not view.has_quorum or view.alarms:
+    if not facts.bad_disks or view.alarms:
         return health
     names, members = ", ".join(facts.bad_disks), set(map(name_member, facts.bad_disks))
     is_one = len(facts.bad_disks) == 1
     disks = f"the disk of {names} is" if is_one else f"the disks of {names} are"
     disks += " full or read-only"
+    if health.level is Level.BLOCKED:
+        return Report(Level.BLOCKED, f"{health.message}; {disks}")
     is_degraded = health.level is not Level.ACTIVE
     able = sum(voter.is_reachable and voter.name not in members for voter in view.voters)
     if able > len(view.voters) // 2:
@@ -225,6 +227,8 @@ def _describe_learner(member: MemberView, view: ClusterView) -> str:
 def _describe_bad_disk(disk: Disk) -> str:
     if disk.is_read_only:
         return "the disk of the data is read-only: see dmesg on the machine"
+    if disk.lacks_inodes:
+        return "the disk of the data is full: it has no free inodes, see df -i on the machine"
     if disk.is_bad:
         return f"the disk of the data is full: {disk.free_bytes >> 20} MiB free"
     return ""

@@ -5,6 +5,7 @@ cluster its quorum or its data until it is safe, or until the operator forces it
 """
 
 import logging
+from dataclasses import replace
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, Facts
@@ -86,6 +87,10 @@ class Teardown:
         except Retry as obstacle:
             return LeaveDecision(Farewell.RETRY, reason=str(obstacle))
         facts = self._reconciler.observe(juju, None)
+        if facts.is_dying and facts.units_alive and facts.view is not None:
+            # Members are asked themselves: Juju shows a dying unit old databags, or none.
+            full = self._workload.list_full(facts.view)
+            facts = replace(facts, view=facts.view.mark_full(full))
         decision = decide_leave(facts)
         if facts.view is not None and decision.farewell is not Farewell.STOP:
             self._apply_ghost_rule(facts, facts.view, decision)

@@ -14,7 +14,7 @@ import ops
 
 from etcd_charm.cluster import status
 from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
-from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState
+from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState, name_member
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
 from etcd_charm.cluster.members.leaving import must_take_part
@@ -384,7 +384,7 @@ class Reconciler:
         )
         view = None if stands_by else self._workload.look(own_url, others)
         same = {one.name: getattr(juju, one.name) for one in fields(ModelFacts)}
-        return Facts(
+        facts = Facts(
             **same,
             is_dying=juju.is_dying,
             units_alive=juju.units_alive,
@@ -404,6 +404,9 @@ class Reconciler:
             now_s=int(time.time()),
             fresh_token=make_token(),
         )
+        leaving = (peer.unit for peer in shown if peer.has_bad_disk)  # they vote to their end
+        full = set(map(name_member, (*facts.bad_disks, *leaving)))
+        return replace(facts, view=view.mark_full(full)) if view and full else facts
 
     def read_juju(self) -> JujuFacts:
         """Return what Juju says, for actions and teardown hooks."""

@@ -145,6 +145,11 @@ class Admin:
 
         return cluster_view.ask_all(urls, ask)
 
+    def list_full(self, urls: Sequence[str]) -> list[str]:
+        """Return the members that refuse writes for want of room."""
+        said = cluster_view.ask_all(urls, lambda url: self._ask(url, cluster_view.is_disk_full))
+        return [url for url in urls if said[url]]
+
     def read_revision(self, urls: Sequence[str]) -> int:
         """Return the revision of the key space, 0 if no member answers."""
         for url in urls:

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from etcd_charm.cluster.facts import ClusterView, MemberId, MemberView, StandbyView
 from etcdwire import messages
 from etcdwire.data_classes import frozen
+from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from etcdwire.own_services.standby import (
     SERVICE,
     StandbyStatusRequest,
@@ -36,6 +37,8 @@ WITH_LASTING_USERS = ("following", "handing-over")
 """In the other phases users of another cluster may take the place of the present ones."""
 QUORUM_KEY = b"\0"
 """Read only to learn whether a quorum answers; it never exists."""
+RECENT_MS = 30_000
+"""A member takes a sample of itself every five seconds."""
 PROBES_MAX = 32
 """Threads for asking members in parallel; a cluster has at most seven voters or so."""
 
@@ -138,6 +141,21 @@ def read_standby(client: Client) -> StandbyStatusResponse | None:
         return client.call(path, StandbyStatusRequest(), StandbyStatusResponse)
     except RequestError:
         return None
+
+
+def is_disk_full(client: Client) -> bool:
+    """Ask a member whether its disk is full, by its last sample and its own clock.
+
+    etcd has no samples, and exits on a full disk.
+    """
+    try:
+        now_ms = client.call(SAMPLES_PATH, SamplesRequest(0, 1), SamplesResponse).now_ms
+        now_ms = now_ms or int(time.time() * 1000)
+        recent = SamplesRequest(now_ms - RECENT_MS, now_ms)
+        samples = client.call(SAMPLES_PATH, recent, SamplesResponse).samples
+    except RequestError:
+        return False
+    return bool(samples) and samples[-1].is_disk_full
 
 
 def _read_alarms(

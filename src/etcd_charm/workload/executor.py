@@ -401,16 +401,12 @@ class LocalWorkload(Workload):
         self.prepare(self._desired, self._storage)
 
     def _hand_over_before_restart(self, view: ClusterView) -> None:
-        """Give leadership away first: an orderly change costs clients far less than an election.
-
-        The heir is the most caught-up of the others.
-        """
+        """Give leadership away first: an orderly change costs clients far less than an election."""
         name = self._desired.member_name
         own = next((member for member in view.members if member.name == name), None)
-        others = [v for v in view.voters if v.is_reachable and v.name != name]
-        if own is None or own.member_id != view.leader_id or not others:
+        heir = view.find_heir()
+        if own is None or own.member_id != view.leader_id or heir is None:
             return
-        heir = max(others, key=lambda voter: (voter.applied_index, voter.name))
         try:
             self.hand_over(own.client_urls[0], heir.member_id)
         except Retry:
@@ -471,6 +467,10 @@ class LocalWorkload(Workload):
 
     def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         return self._admin.read_lists(urls)
+
+    def list_full(self, view: ClusterView) -> frozenset[str]:
+        names = {v.client_urls[0]: v.name for v in view.voters if v.is_reachable}
+        return frozenset(names[url] for url in self._admin.list_full(tuple(names)))
 
     def stop(self) -> None:
         self._service.stop()
@@ -558,7 +558,7 @@ class LocalWorkload(Workload):
         if not self._engine.keeps_v2_in_snapshot:
             tree = v2_keys.read_tree(own_url, admin.tls)
         return snapshots.pack_snapshot(
-            lambda write: admin.save_snapshot(own_url, write), target, tree
+            lambda write: admin.save_snapshot(own_url, write), target, tree, self._paths.data
         )
 
     def prepare_restore(

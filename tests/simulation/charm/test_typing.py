@@ -14,6 +14,7 @@ from unittest import mock
 
 import pytest
 
+from etcd_charm.cluster.members import leaving
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.planted import CarelessModel, ForgetfulModel
@@ -165,7 +166,8 @@ def begin_story(
     model = kind(seed, folder)
     clock = mock.patch("time.time", model.read_clock)
     chance = mock.patch("secrets.token_hex", lambda size: model.rng.randbytes(size).hex())
-    with clock, chance:
+    patience = mock.patch.object(leaving, "SUCCESSOR_TRIES", leaving.LEAVE_TRIES)
+    with clock, chance, patience:
         for _ in range(units or model.rng.choice([1, 3, 3])):
             model.add_unit()
         settle(model)
@@ -235,6 +237,23 @@ def test_all_units_hear_of_a_machine_that_takes_no_files(tmp_path: Path, unit: i
         fill_disk(model, agents[unit])
         pass_hours(model)
         assert "no room to write" in run_action(model, "pause", {}, agents[2])
+        correct_all(model)
+        judge(model)
+
+
+@pytest.mark.parametrize("typed", ["config", "remove-unit"])
+def test_no_member_goes_away_while_a_full_disk_makes_it_needed(tmp_path: Path, typed: str) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        agents = list(model.agents.values())
+        fill_disk(model, agents[2])
+        pass_hours(model)
+        if typed == "config":
+            model.configure("quota", "4G")
+        else:
+            model.remove_unit(agents[1].actor.name)
+        for _ in range(12):
+            model.step()
+        assert all(agent.actor.is_running for agent in agents)
         correct_all(model)
         judge(model)
 

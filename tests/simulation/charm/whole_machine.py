@@ -23,7 +23,13 @@ from etcd_charm.cluster.facts import (
     Restore,
     RestoreState,
 )
-from etcd_charm.cluster.steps import GiveUpRestore, KeepAccess, Step, SwapRestored
+from etcd_charm.cluster.steps import (
+    GiveUpRestore,
+    KeepAccess,
+    RestartMember,
+    Step,
+    SwapRestored,
+)
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.engines.interface import (
     Prepared,
@@ -105,6 +111,8 @@ class WholeMachine(FakeEngine):
         match step:
             case KeepAccess(access):
                 self.model.keep_users(self.actor, access)
+            case RestartMember():
+                self.model.check_spared(self.actor, is_leaving=False)
             case GiveUpRestore(restore_id, reason):
                 self._give_up(restore_id, reason)
                 return
@@ -141,7 +149,12 @@ class WholeMachine(FakeEngine):
         cluster = self.model.reach(self.actor)
         if cluster is None:
             raise Retry("no member answers")
+        if leaver == self.actor.member_id:
+            self.model.check_spared(self.actor, is_leaving=True)
         cluster.remove(leaver)
+
+    def list_full(self, view: ClusterView) -> frozenset[str]:
+        return self.model.list_full()
 
     def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         cluster = self.model.reach(self.actor)

@@ -21,7 +21,7 @@ from ops import testing
 
 from charm import EtcdCharm
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import Access, UnitName
+from etcd_charm.cluster.facts import Access, UnitName, name_member
 from etcd_charm.cluster.members.restore import GATHER_S
 from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import Step
@@ -120,6 +120,29 @@ class WholeModel(Machines):
         """Return the cluster that a machine reaches through any member that runs."""
         doors = [actor, *(self.units[name] for name in actor.doors), *self.present]
         return next((door.cluster for door in doors if door.is_running), None)
+
+    def list_full(self) -> frozenset[str]:
+        """Return the names of the members that run and have no room."""
+        full = (a.actor for a in self.agents.values() if a.machine.is_full and a.actor.is_running)
+        return frozenset(name_member(actor.name) for actor in full)
+
+    def check_spared(self, actor: Unit, *, is_leaving: bool) -> None:
+        """No member goes away by the charm's hand while full disks make writes depend on it.
+
+        Before a restart the others have to have told of theirs.
+        """
+        cluster, own = actor.cluster, name_member(actor.name)
+        told = {name_member(name) for name, a in self.agents.items() if a.bag.get(bags.BAD_DISK)}
+        full = self.list_full() if is_leaving else self.list_full() & told
+        if cluster is None or not cluster.has_quorum() or own in full:
+            return
+        voters = [member for member in cluster.members.values() if not member.is_learner]
+        others = [member for member in voters if member.name != own]
+        if others == voters or not any(member.name in full for member in others):
+            return
+        able = sum(member.is_running and member.name not in full for member in others)
+        if able <= len(others if is_leaving else voters) // 2:
+            raise Fault(f"{actor.name} goes away, and writes fail: {sorted(full)} have no room")
 
     def keep_users(self, actor: Unit, access: Access) -> None:
         if self.reach(actor) is None:

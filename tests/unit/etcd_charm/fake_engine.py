@@ -146,6 +146,7 @@ class FakeEngine:
         self.steps: list[Step] = []
         self.wakes: list[tuple[int, str]] = []
         self.private_files: dict[Path, bytes] = {}
+        self.full_members: set[str] = set()
         self.rests = 0
         self.archiving: Archiving | None = None
         self.archive_report = ArchiveReport()
@@ -347,6 +348,9 @@ class FakeEngine:
 
     def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         return {url: frozenset(self._cluster.members) for url in urls}
+
+    def list_full(self, view: ClusterView) -> frozenset[str]:
+        return frozenset(self.full_members)
 
     def stop(self) -> None:
         self.stopped += 1

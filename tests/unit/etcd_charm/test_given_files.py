@@ -83,9 +83,10 @@ def test_a_restore_wants_room_for_the_archive_before_anything_stops(tmp_path, mo
     data.mkdir()
     (data / "wal").write_bytes(NOISE)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: Usage(1 << 30, 0, 100_000))
-    snapshots.demand_backup_room(data, tmp_path / "not-made-yet", 0)
     with pytest.raises(NeedsOperator, match="name another folder with target="):
-        snapshots.demand_backup_room(data, tmp_path, 60_000)
+        snapshots.demand_backup_room(data, tmp_path / "not-made-yet")
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Usage(1 << 30, 0, 200 << 20))
+    snapshots.demand_backup_room(data, tmp_path / "not-made-yet")
 
 
 def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path):

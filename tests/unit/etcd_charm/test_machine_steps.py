@@ -191,7 +191,9 @@ def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(
         (folder / "snapshot.db").touch()
     usage = shutil.disk_usage(home)
     monkeypatch.setattr(
-        shutil, "disk_usage", lambda _: usage._replace(free=0 if any(home.glob("*re*-*")) else 99)
+        shutil,
+        "disk_usage",
+        lambda _: usage._replace(free=0 if any(map(Path.exists, left)) else 1 << 30),
     )
     monkeypatch.setattr(restoring, "prove", lambda *_: Proof(5))
     monkeypatch.setattr(RaftkvEngine, "restore", lambda _, order: order.target.mkdir())

@@ -420,24 +420,30 @@ def test_a_disk_that_is_full_or_has_room_again_gives_the_charm_a_hook(
     )
     told, free = tmp_path / "told", tmp_path / "free"
     host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
-    table = (
-        f'printf "Filesystem 1024-blocks Used Available\\n/dev/x 9 9 %s 9%% /\\n" "$(cat {free})"'
-    )
+    table = f'printf "Avail Inodes IFree\\n%s\\n" "$(cat {free})"'
     host.write_file(tmp_path / "df", f'#!/bin/sh\necho "$*" >>{free}.asked\n{table}\n', mode=0o755)
     script = tmp_path / "watch.sh"
     script.write_text(files.watch)
     path = f"{tmp_path}:{os.environ['PATH']}"
     environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
     asked = free.with_suffix(".asked")
-    host.write_file(free, "70000", mode=0o644)
+    host.write_file(free, "70000 99 50", mode=0o644)
     command = ["/bin/sh", str(script)]
     with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
         try:
-            for room_kib, hooks_count in ((70_000, 0), (60_000, 1), (50_000, 1), (70_000, 2)):
-                host.write_file(free, str(room_kib), mode=0o644)
+            for room, hooks_count in (
+                ("70000 99 50", 0),
+                ("60000 99 50", 1),
+                ("50000 99 50", 1),
+                ("70000 99 50", 2),
+                ("70000 99 1", 3),
+                ("70000 0 0", 4),
+                ("70000 - -", 4),
+            ):
+                host.write_file(free, room, mode=0o644)
                 before = count_lines(asked)
                 wait_for(lambda before=before: count_lines(asked) >= before + 3, 60, "it looks")
-                assert count_lines(told) == hooks_count, room_kib
+                assert count_lines(told) == hooks_count, room
             assert str(paths.data) in asked.read_text()
         finally:
             os.killpg(watch.pid, signal.SIGKILL)

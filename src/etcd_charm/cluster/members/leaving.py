@@ -9,6 +9,9 @@ The last voter has the only copy of the data. While other units are alive, it se
 them has joined and votes. If no other unit is alive, the application is being removed, and the
 last voter stops at once.
 
+A member without room to write answers, so the engine counts it and allows a removal after which
+nothing is committed any more. The leaver serves until there is room, or until that member has left.
+
 A restore records its outcome in the databag of the application, which Juju writes only when a hook
 succeeds. A leaver that takes part in a restore therefore fails its teardown hook. Juju runs
 commands of `juju-exec` between the retries of a failed hook, so the unit's timer can finish and
@@ -47,7 +50,7 @@ class Farewell(enum.Enum):
 
     STOP = "stop the engine, the member list stays as it is"
     LEAVE = "leave the member list first"
-    STAY = "serve until another unit has joined: this one has the only copy of the data"
+    STAY = "serve until others can do without it: it has the only copy, or they have no room"
     START = "start the engine: the cluster needs its vote to remove it"
     TAKE_PART = "a restore or a rebuild needs this unit: fail the hook, and let a timer finish it"
     ABANDON = "the quorum is lost already: stop, and leave the entry to the ghost rule"
@@ -130,6 +133,11 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
             return LeaveDecision(Farewell.ABANDON, own.member_id, reason="the quorum is lost")
         reason = "without this member the others can never have a quorum again: start them first"
         return LeaveDecision(Farewell.RETRY, own.member_id, reason=reason)
+    if full := view.list_full_without(own, is_leaving=True):
+        reason = (
+            f"leaving once the disk of {', '.join(full)} has room: writes would fail until then"
+        )
+        return LeaveDecision(Farewell.STAY, own.member_id, reason=reason)
     survivors = _order_survivors(facts, view, own)
     helpers = tuple(url for voter in survivors for url in voter.client_urls)
     heir = NO_MEMBER
@@ -152,13 +160,13 @@ def describe_stay(facts: Facts) -> str:
 
 
 def _order_survivors(facts: Facts, view: ClusterView, own: MemberView) -> tuple[MemberView, ...]:
-    """Return the other voters that answer: those whose unit stays, the most caught-up first."""
+    """Return the other voters that answer: first those with room, that stay, and have caught up."""
     staying = {name_member(unit) for unit in facts.units_alive}
     others = [v for v in view.voters if v.is_reachable and v.member_id != own.member_id]
     return tuple(
         sorted(
             others,
-            key=lambda voter: (voter.name not in staying, -voter.applied_index, voter.name),
+            key=lambda v: (v.is_full, v.name not in staying, -v.applied_index, v.name),
         )
     )
 

@@ -44,6 +44,10 @@ def decide_restart(facts: Facts) -> RestartDecision:
         # address or to change users after its restart.
         waiting = Waiting("restarted with new settings", WokenBy.TIMER, TURN_COMMIT_S)
         return RestartDecision(step=RestartMember(facts.wanted), waiting=waiting)
+    if full := _list_full(facts):
+        # It shows no wish meanwhile: a member without room needs a turn to move to other storage.
+        reason = f"waiting for room on the disk of {', '.join(full)} before it restarts"
+        return RestartDecision(waiting=Waiting(reason, WokenBy.PEER))
     if not holds_turn(facts):
         waiting = Waiting("waiting for its turn to restart", WokenBy.PEER)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
@@ -52,6 +56,13 @@ def decide_restart(facts: Facts) -> RestartDecision:
         waiting = Waiting(reason, WokenBy.TIMER, UNHEALTHY_RETRY_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
     return RestartDecision(step=RestartMember(facts.wanted))
+
+
+def _list_full(facts: Facts) -> tuple[str, ...]:
+    """Return the members whose full disks would stop writes while this one restarts."""
+    if facts.view is None or facts.member is None:
+        return ()
+    return facts.view.list_full_without(facts.member, is_leaving=False)
 
 
 def _awaits_quorum(facts: Facts) -> bool:

@@ -10,6 +10,7 @@ import ops
 from etcd_charm.cluster.interfaces.buckets import find_folder
 from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
+from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import Workload
 from kvclient.archive.times import format_time, parse_time
 
@@ -72,7 +73,7 @@ class Past:
             source = folder / "snapshot.tar.gz"
             bucket = read_bucket(self._charm.model)
             assert bucket is not None, "it was there"
-            with source.open("wb") as stream:
+            with open_sparing(source) as stream:
                 key = read_snapshot_key(self._charm)
                 self._workload.open_store(bucket).get(chosen.base.snapshot_id, stream, key)
             archive.fetch(chosen, changes, revision=revision, second=second)

@@ -11,7 +11,6 @@ import ops
 
 from etcd_charm.cluster import status
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.plan import decide
 from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 from etcd_charm.reconcile.actions.credentials import CredentialActions
@@ -112,9 +111,8 @@ class Actions:
         self.context.reconciler.keep_look(juju, facts)
         report = status.describe_service(facts, decide(facts))
         lines = []
-        full = set(map(name_member, facts.bad_disks))
         for member in facts.view.members if facts.view else ():
-            word = "without room to write" if member.name in full else "healthy"
+            word = "without room to write" if member.is_full else "healthy"
             word = word if member.is_reachable else "unreachable"
             role = " (learner)" if member.is_learner else ""
             urls = ",".join(member.client_urls) or "no client address yet"

@@ -70,11 +70,12 @@ class MemberActions:
     @staticmethod
     def _describe(member: MemberView, leader_id: int) -> dict[str, str]:
         role = "learner" if member.is_learner else "voter"
+        state = "disk-full" if member.is_full else "healthy"
         return {
             "id": f"{member.member_id:x}",
             "name": member.name,
             "role": "leader" if member.member_id == leader_id else role,
-            "state": "healthy" if member.is_reachable else "unreachable",
+            "state": state if member.is_reachable else "unreachable",
             "peer-urls": ",".join(member.peer_urls),
             "client-urls": ",".join(member.client_urls),
         }
@@ -93,6 +94,10 @@ class MemberActions:
             raise ActionRefused(
                 f"without {name_of(member)} the members that answer are no majority"
             )
+        if member.is_reachable and (full := view.list_full_without(member, is_leaving=True)):
+            raise ActionRefused(
+                f"without {name_of(member)} writes would fail: the disk of {', '.join(full)} is full"
+            )
         others = [url for url in list_urls(view) if url not in member.client_urls]
         if not others:
             raise ActionRefused("no other member answers")
@@ -104,10 +109,9 @@ class MemberActions:
         view = demand_view(facts)
         present = next((m for m in view.members if m.member_id == view.leader_id), None)
         wanted = read_text(event, "to")
-        others = [v for v in view.voters if v.is_reachable and v != present]
-        if present is None or not others:
+        heir = view.find_heir()
+        if present is None or heir is None:
             raise ActionRefused("there is no other member to lead")
-        heir = max(others, key=lambda voter: (voter.applied_index, voter.name))
         if wanted:
             heir = find_member(view, wanted)
         if heir.member_id == present.member_id:
@@ -117,6 +121,8 @@ class MemberActions:
             raise ActionRefused(
                 f"{name_of(heir)} cannot lead: it does not vote, or does not answer"
             )
+        if heir.is_full:
+            raise ActionRefused(f"{name_of(heir)} cannot lead: it has no room to write")
         self.context.workload.hand_over(present.client_urls[0], heir.member_id)
         event.set_results({"output": f"{name_of(heir)} leads instead of {name_of(present)}"})
 
@@ -151,9 +157,8 @@ class MemberActions:
             )
         own = facts.member
         if facts.view is not None and own is not None and facts.view.leader_id == own.member_id:
-            heirs = [v for v in facts.view.voters if v.is_reachable and v != own]
-            if heirs:
-                heir = max(heirs, key=lambda voter: voter.applied_index)
+            heir = facts.view.find_heir()
+            if heir is not None and not heir.is_full:
                 self.context.workload.hand_over(facts.serving_url, heir.member_id)
         self.context.workload.pause(paused=True)
         problem = self.context.reconcile() or self._find_lost_quorum(event)

@@ -41,6 +41,7 @@ from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
 from etcd_charm.reconcile.resources import fetch_resource
+from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import (
     Proof,
     RestoreOptions,
@@ -351,7 +352,7 @@ class SnapshotActions:
         with self.context.workload.open_scratch_folder() as folder:
             source = folder / "snapshot.tar.gz"
             try:
-                with source.open("wb") as stream:
+                with open_sparing(source) as stream:
                     store.get(snapshot_id, stream, key)
             except OSError as error:
                 raise ActionRefused(

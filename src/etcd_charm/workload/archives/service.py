@@ -113,7 +113,7 @@ def replay(paths: Paths, archive: Path, changes: Path, arguments: Sequence[str])
     tool = paths.engine / "bin/raftkvctl"
     if not tool.exists():  # the engine is etcd
         install.install_engine(paths, None)
-    content = snapshots.unpack_content(archive, changes.parent)
+    content = snapshots.unpack_content(archive, changes.parent, copies=1)
     later = changes.parent / f"later-{snapshots.DATABASE}"
     command = [str(tool), "snapshot", "replay", str(content.database), str(later)]
     try:

@@ -47,8 +47,12 @@ UNPACKED = ".restore-"
 """What the names of folders begin with in which a snapshot is tried."""
 SCRATCH = ".snapshot-"
 """The same of those to which one is fetched."""
-SPACE_FACTOR = 3
-"""A restore needs room for the archive's content, the new directory and its log."""
+LOG_BYTES = 128 << 20
+"""A member that starts allocates up to two segments of its log."""
+RESTORED_COPIES = 1
+"""A store is about as large as its snapshot. A restore is only refused for what it surely needs."""
+VERIFIED_COPIES = 2
+"""Values that fill half a page make it twice as large, and no check is worth a full disk."""
 
 
 @frozen
@@ -72,6 +76,8 @@ class Making:
     token: str
     seen_revision: int | None
     allows_rollback: bool
+    copies: int = RESTORED_COPIES
+    """Room for the directory, in sizes of the snapshot's content."""
 
 
 def name_fresh(home: Path, restore_id: str) -> Path:
@@ -100,10 +106,10 @@ def prepare_restore(
     home = machine.data.choose_home(storage)
     host.ensure_directory(home, mode=0o755)
     _drop_folders(home, "restored-")  # not the keys of v2 that are not served here
-    reserved_bytes = _demand_room(home, options.source)
+    _drop_folders(home, UNPACKED)
     if options.keeps_backup:
         snapshots.demand_folder(options.target)
-        snapshots.demand_backup_room(home / "data", options.target, reserved_bytes)
+        snapshots.demand_backup_room(home / "data", options.target)
     fresh = name_fresh(home, options.restore_id)
     making = Making(
         options.source,
@@ -114,6 +120,12 @@ def prepare_restore(
     )
     v2_target = name_v2(home, options.restore_id)
     proof = _make_and_prove(machine, wanted, making, v2_target, options.access)
+    try:
+        if options.keeps_backup:  # again: the new directory may have taken the room
+            snapshots.demand_backup_room(home / "data", options.target)
+    except NeedsOperator:
+        _drop_prepared(home, options.restore_id)
+        raise
     fresh.chmod(0o700)
     host.change_owner(fresh, USER, USER)
     memory = RestoreMemory(
@@ -159,7 +171,9 @@ def _make_and_prove(
 ) -> Proof:
     fresh = making.target
     with tempfile.TemporaryDirectory(dir=fresh.parent, prefix=UNPACKED) as directory:
-        content = snapshots.unpack_content(making.source, Path(directory))
+        content = snapshots.unpack_content(
+            making.source, Path(directory), making.copies, LOG_BYTES
+        )
         order = RestoreOrder(
             database=content.database,
             member_name=wanted.member_name,
@@ -191,26 +205,13 @@ def verify_snapshot(machine: Machine, wanted: Wanted, storage: Path | None, sour
     """
     home = machine.data.choose_home(storage)
     host.ensure_directory(home, mode=0o755)
-    _demand_room(home, source)
+    _drop_folders(home, UNPACKED)
     with tempfile.TemporaryDirectory(dir=home, prefix=UNPACKED) as directory:
+        data = Path(directory) / "data"
         making = Making(
-            source, Path(directory) / "data", "verification", None, allows_rollback=True
+            source, data, "verification", None, allows_rollback=True, copies=VERIFIED_COPIES
         )
         return _make_and_prove(machine, wanted, making)
-
-
-def _demand_room(home: Path, source: Path) -> int:
-    """Return how many bytes a restore may write next to the data; refuse it without that room."""
-    if not source.is_file():
-        raise NeedsOperator(f"there is no file {source}")
-    _drop_folders(home, UNPACKED)
-    needed = source.stat().st_size * SPACE_FACTOR
-    free = shutil.disk_usage(home).free
-    if free < needed:
-        raise NeedsOperator(
-            f"{home} has {free >> 20} MiB free, and the restore may need {needed >> 20} MiB"
-        )
-    return needed
 
 
 def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = None) -> Proof:

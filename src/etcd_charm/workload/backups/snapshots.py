@@ -18,7 +18,7 @@ from typing import Any
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import list_outdated
-from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.backups import encryption, room
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
 from etcd_charm.workload.machine import host
@@ -65,10 +65,8 @@ def demand_folder(target: Path) -> None:
         raise NeedsOperator(f"there is no folder {target}: make it or mount it first")
 
 
-def demand_backup_room(data: Path, target: Path, reserved_bytes: int) -> None:
+def demand_backup_room(data: Path, target: Path) -> None:
     """Refuse a folder that may not take the archive of a data directory.
-
-    ``reserved_bytes``: what else will be written to the disk of the data.
 
     Raises:
         NeedsOperator: says how much room there is.
@@ -77,7 +75,7 @@ def demand_backup_room(data: Path, target: Path, reserved_bytes: int) -> None:
     files = [path.stat() for path in data.rglob("*") if path.is_file()] if data.is_dir() else []
     needed = sum(file.st_blocks * BLOCK_BYTES for file in files)
     if data.is_dir() and present.stat().st_dev == data.stat().st_dev:
-        needed += reserved_bytes
+        needed += room.MEMBER_BYTES
     free = shutil.disk_usage(present).free
     if free < needed:
         raise NeedsOperator(
@@ -90,20 +88,27 @@ def pack_snapshot(
     save: Callable[[Callable[[bytes], object]], int],
     target: Path,
     v2_tree: Mapping[str, Any] | None,
+    data: Path,
 ) -> SnapshotFile:
     """Stream a snapshot into an archive named by the time; return the archive's checksum.
 
     A tree of v2 keys, which the engine's own snapshot does not hold, is added to the archive.
+
+    Raises:
+        NeedsOperator: it would fill the disk of ``data``, the member's directory.
     """
     stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime())
     path = target / f"etcd-snapshot-{stamp}.tar.gz"
 
     def write(temporary: Path) -> None:
         database = temporary.with_name(DATABASE)
-        with database.open("wb") as stream:
+        with room.open_sparing(database, data) as stream:
             database.chmod(0o600)
             save(stream.write)
-        with tarfile.open(temporary, "w:gz", compresslevel=1) as archive:
+        with (
+            room.open_sparing(temporary, data) as packed,
+            tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive,
+        ):
             archive.add(database, arcname=DATABASE)
             if v2_tree is not None:
                 keys = temporary.with_name(V2_KEYS)
@@ -130,11 +135,17 @@ class SnapshotContent:
     v2_keys: Path | None = None
 
 
-def unpack_content(source: Path, directory: Path) -> SnapshotContent:
+def unpack_content(
+    source: Path, directory: Path, copies: int = 0, more_bytes: int = 0
+) -> SnapshotContent:
     """Return the content of a snapshot: the file itself, or what an archive holds.
 
+    The caller will write so many ``copies`` of it next to that, and ``more_bytes``. What counts is
+    the size of the content: an archive may be hundreds of times smaller.
+
     Raises:
-        NeedsOperator: if an archive is damaged, does not hold exactly one database, or is encrypted.
+        NeedsOperator: if an archive is damaged, does not hold exactly one database, or is encrypted;
+            or if there is no room for all that.
     """
     if not source.is_file():
         raise NeedsOperator(f"there is no file {source}")
@@ -144,11 +155,14 @@ def unpack_content(source: Path, directory: Path) -> SnapshotContent:
         raise NeedsOperator(f"{source} is encrypted: name the one in the bucket, with id=")
     with demand_whole(source, "copy it here again, or use another snapshot"):
         if not tarfile.is_tarfile(source):
+            room.demand_room(directory, source.stat().st_size * copies + more_bytes)
             return SnapshotContent(source)
-        return _unpack_archive(source, directory)
+        return _unpack_archive(source, directory, copies, more_bytes)
 
 
-def _unpack_archive(source: Path, directory: Path) -> SnapshotContent:
+def _unpack_archive(
+    source: Path, directory: Path, copies: int, more_bytes: int
+) -> SnapshotContent:
     with tarfile.open(source) as archive:
         files = [member for member in archive if member.isfile()]
         v2 = next((m for m in files if Path(m.name).name == V2_KEYS), None)
@@ -158,6 +172,8 @@ def _unpack_archive(source: Path, directory: Path) -> SnapshotContent:
         if len(chosen) != 1:
             names = ", ".join(member.name for member in chosen[:5]) or "nothing"
             raise NeedsOperator(f"the snapshot must hold one database and holds {names}")
+        size = chosen[0].size + (v2.size if v2 is not None else 0)
+        room.demand_room(directory, size * (1 + copies) + more_bytes)
         database = _extract(archive, chosen[0], directory / DATABASE)
         keys = _extract(archive, v2, directory / V2_KEYS) if v2 is not None else None
     if keys is not None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import jinja2
 
-from etcd_charm.cluster.facts import DISK_FULL_BYTES
+from etcd_charm.cluster.facts import DISK_FULL_BYTES, DISK_FULL_INODES
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine, Followed, Wanted
 from etcd_charm.workload.machine import host
@@ -111,6 +111,7 @@ def render_files(
         "wake_command": shlex.join(service.list_wake_command(wanted.unit, paths.charm)),
         "ask_s": service.ASK_S,
         "disk_full_kib": DISK_FULL_BYTES >> 10,
+        "disk_full_inodes": DISK_FULL_INODES,
         "ask_command": shlex.join(service.list_ask_command(wanted.unit)),
         "user": USER,
         "first": mode.first_start or steady,

@@ -12,7 +12,7 @@ import uuid
 from pathlib import Path
 
 from etcd_charm.cluster.errors import NeedsOperator, Retry
-from etcd_charm.cluster.facts import DataState, Disk
+from etcd_charm.cluster.facts import DISK_FULL_INODES, DataState, Disk
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
@@ -159,8 +159,14 @@ class DataDirectory:
         home = self.choose_home(storage)
         if not home.is_dir():
             return Disk()
-        usage, flags = shutil.disk_usage(home), os.statvfs(home).f_flag
-        return Disk(usage.total, usage.free, bool(flags & os.ST_RDONLY))
+        usage, system = shutil.disk_usage(home), os.statvfs(home)
+        counts_inodes = system.f_files > 0  # btrfs makes them as it needs them
+        return Disk(
+            usage.total,
+            usage.free,
+            is_read_only=bool(system.f_flag & os.ST_RDONLY),
+            lacks_inodes=counts_inodes and system.f_favail < DISK_FULL_INODES,
+        )
 
     def mark(self, home: Path, token: str) -> None:
         """Say whose data this is."""
