@@ -215,7 +215,9 @@ class LocalWorkload(Workload):
         host.write_file(self._paths.config, files.config, mode=0o640, group=USER)
         host.write_file(self._paths.environment, files.environment, mode=0o600)
         host.write_file(self._paths.wake, files.wake, mode=0o755)
-        host.write_file(self._paths.watch, files.watch, mode=0o755)
+        had_watch = self._paths.watch.is_file()
+        if host.write_file(self._paths.watch, files.watch, mode=0o755) and had_watch:
+            service.renew_watch()
         if files.audit_rotation:
             host.write_file(self._paths.audit_rotation, files.audit_rotation, mode=0o644)
         else:

@@ -32,6 +32,7 @@ class Machine:
         self.paths = paths
         self.told = told = []
         self.starts = True
+        self.renewed = []
 
         class NotingWorkload(LocalWorkload):
             def hand_over(self, own_url, heir):
@@ -64,7 +65,17 @@ def machine(paths, authorities, monkeypatch):
     made = Machine(paths, make_wanted(authorities))
     monkeypatch.setattr(executor.service, "Service", lambda _name: made)
     monkeypatch.setattr(executor.service, "reload_units", lambda: None)
+    monkeypatch.setattr(executor.service, "renew_watch", lambda: made.renewed.append("watch"))
     return made
+
+
+def test_the_watch_of_a_refreshed_charm_runs_without_a_restart_of_the_member(machine):
+    machine.workload._write_config()
+    machine.workload._write_config()
+    assert not machine.renewed
+    machine.paths.watch.write_text("# of an earlier charm")
+    machine.workload._write_config()
+    assert (machine.renewed, machine.told) == (["watch"], [])
 
 
 def test_a_leader_hands_over_to_the_most_caught_up_member_before_it_restarts(machine):

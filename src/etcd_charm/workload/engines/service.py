@@ -128,6 +128,12 @@ def reload_units() -> None:
     host.run_program(["systemctl", "daemon-reload"])
 
 
+def renew_watch() -> None:
+    """Let a watch that runs begin again with its new script: its engine may run for years."""
+    with contextlib.suppress(host.ProgramFailed):  # then with the next start of the engine
+        host.run_program(["systemctl", "try-restart", "--no-block", WATCH])
+
+
 def name_wake(unit: str, suffix: str) -> str:
     """Return the name of a transient systemd unit that runs a hook of a Juju unit."""
     return f"etcd-wake-{unit.replace('/', '-')}-{suffix}"
