@@ -160,7 +160,7 @@ def test_what_a_small_archive_holds_has_to_fit(machine, tmp_path, monkeypatch, r
     source = pack(tmp_path / "s.tar.gz", snapshot__db=bytes(4 * MIB))
     monkeypatch.setattr(restoring, "prove", lambda *_: Proof(5))
     monkeypatch.setattr(RaftkvEngine, "restore", lambda _, order: order.target.mkdir())
-    leave_free(monkeypatch, tmp_path, room.MEMBER_BYTES + restoring.LOG_BYTES + room_mib * MIB)
+    leave_free(monkeypatch, tmp_path, room.MEMBER_BYTES + room_mib * MIB)
     workload = machine.workload
     with pytest.raises(NeedsOperator, match="the snapshot may need 140 MiB"):
         restoring.verify_snapshot(workload._machine, workload._wanted, None, source)
@@ -168,7 +168,7 @@ def test_what_a_small_archive_holds_has_to_fit(machine, tmp_path, monkeypatch, r
     if restores:
         restoring.prepare_restore(workload._machine, workload._wanted, None, options)
     else:
-        with pytest.raises(NeedsOperator, match="the snapshot may need 136 MiB"):
+        with pytest.raises(NeedsOperator, match="the snapshot may need 8 MiB"):
             restoring.prepare_restore(workload._machine, workload._wanted, None, options)
 
 

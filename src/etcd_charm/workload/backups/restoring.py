@@ -78,6 +78,8 @@ class Making:
     allows_rollback: bool
     copies: int = RESTORED_COPIES
     """Room for the directory, in sizes of the snapshot's content."""
+    log_bytes: int = 0
+    """Room for its log. A restore may take that from the member that it replaces."""
 
 
 def name_fresh(home: Path, restore_id: str) -> Path:
@@ -172,7 +174,7 @@ def _make_and_prove(
     fresh = making.target
     with tempfile.TemporaryDirectory(dir=fresh.parent, prefix=UNPACKED) as directory:
         content = snapshots.unpack_content(
-            making.source, Path(directory), making.copies, LOG_BYTES
+            making.source, Path(directory), making.copies, making.log_bytes
         )
         order = RestoreOrder(
             database=content.database,
@@ -211,7 +213,7 @@ def verify_snapshot(machine: Machine, wanted: Wanted, storage: Path | None, sour
         making = Making(
             source, data, "verification", None, allows_rollback=True, copies=VERIFIED_COPIES
         )
-        return _make_and_prove(machine, wanted, making)
+        return _make_and_prove(machine, wanted, replace(making, log_bytes=LOG_BYTES))
 
 
 def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = None) -> Proof:
