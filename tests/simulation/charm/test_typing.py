@@ -25,7 +25,7 @@ from tests.unit.etcd_charm.conftest import DECLARED
 
 SEEDS = int(os.environ.get("TYPING_SEEDS", "300" if os.environ.get("RAFTKV_LONG") else "16"))
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
-FAILED_ONCE = (40614,)
+FAILED_ONCE = (40614, 491448)
 CALM_STEPS = 600
 TYPED = 10
 """Lines that an operator types in one story."""

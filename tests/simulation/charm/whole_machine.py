@@ -113,7 +113,7 @@ class WholeMachine(FakeEngine):
                 self.model.keep_users(self.actor, access)
             case RestartMember():
                 self.model.check_spared(self.actor, is_leaving=False)
-            case GiveUpRestore(restore_id, reason):
+            case GiveUpRestore(restore_id, reason) if not self.actor.has_swapped:
                 self._give_up(restore_id, reason)
                 return
             case SwapRestored():
