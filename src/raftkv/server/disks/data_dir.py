@@ -36,6 +36,7 @@ from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import StandbyState
 from raftkv.server.disks.clean_stop import take_clean_stop
+from raftkv.server.disks.read_ahead import read_ahead
 from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config
@@ -215,6 +216,7 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         read_anew(path)
     if not take_clean_stop(member):
         read_anew(member / "store" / "data.mdb")
+    read_ahead(member / "store" / "data.mdb")
     wal, contents = Wal.open(wal_dir)
     environment = Environment(member / "store")
     prepare_index(environment, partial(progress.tell, "indexing the store"))
