@@ -25,7 +25,9 @@ from tests.kit.waiting import wait_for
 
 
 def read_lines(file: Path) -> list[dict]:
-    return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+    """Whole ones: the last may still be written."""
+    text = file.read_text() if file.exists() else ""
+    return [json.loads(line) for line in text[: text.rfind("\n") + 1].splitlines()]
 
 
 def test_who_changed_what(tmp_path: Path) -> None:
@@ -112,14 +114,10 @@ def test_its_files_are_bounded_at_any_rate(tmp_path: Path) -> None:
         keys = [f"{number}-{'x' * 600_000}" for number in range(12)]
         for key in keys:
             client.put(key, "")
-
-        def names() -> list[str]:
-            files = sorted(tmp_path.glob("audit.log-*"))
-            return [line["key"] for one in (*files, file) for line in read_lines(one)]
-
-        wait_for(lambda: names()[-1:] == keys[-1:], 20, "all is written")
-        assert len(list(tmp_path.glob("audit.log*"))) <= 3
-        kept = names()
+        cluster.members[0].stop()  # all is written, and no file is moved while it is read
+        files = [*sorted(tmp_path.glob("audit.log-*")), file]
+        assert len(files) <= 3
+        kept = [line["key"] for one in files for line in read_lines(one)]
         assert 2 < len(kept) < len(keys)
         assert kept == keys[-len(kept) :], "the newest are there"
 
