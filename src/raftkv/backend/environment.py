@@ -11,7 +11,7 @@ import contextlib
 import errno
 import os
 from collections.abc import Iterable, Iterator
-from itertools import takewhile
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -190,11 +190,11 @@ class Environment:
                     there = cursor.set_range(after) and (cursor.key() != after or cursor.next())
                 else:
                     there = cursor.first()
-                while there and len(found) < rows_max and size < bytes_max:
-                    key, value = cursor.item()
-                    found.append((bytes(key), bytes(value)))
+                for key, value in islice(cursor if there else (), rows_max):
+                    found.append((key, value))
                     size += len(key) + len(value)
-                    there = cursor.next()
+                    if size >= bytes_max:
+                        break
             if txn is not self._write:
                 txn.abort()
         except lmdb.Error as error:

@@ -30,10 +30,11 @@ Tell = Callable[[int, int], None]
 
 
 def prepare_index(environment: Environment, tell: Tell = lambda _, __: None) -> None:
-    """Have a complete index where there are too many rows for memory, and none elsewhere.
+    """Have an index where there are too many rows for memory, and none elsewhere.
 
-    Without room for it there is none: rows come first. ``tell`` hears how many rows are done, and of how
-    many.
+    One that a member began while it served is left for it to complete: loading the rows takes a
+    fraction of the time. Without room there is none: rows come first. ``tell`` hears how many rows are
+    done, and of how many.
     """
     folder = environment.directory / _FOLDER
     shutil.rmtree(folder, ignore_errors=True)  # of a process that was killed
@@ -41,7 +42,8 @@ def prepare_index(environment: Environment, tell: Tell = lambda _, __: None) -> 
     try:
         rows_count, state = view.count(Table.ROWS), read_state(view)
         is_wanted = rows_count > limits.ROWS_IN_MEMORY
-        if is_wanted and state is not None and state.is_complete:
+        may_be_loaded = rows_count <= limits.ROWS_LOADED_MAX
+        if is_wanted and state is not None and (state.is_complete or may_be_loaded):
             return
         if view.count(Table.INDEX):
             environment.clear(Table.INDEX)

@@ -142,13 +142,19 @@ class IndexWriter:
         entries = self._entries((key, row) for key, row in rows if row is not None)
         return [(Table.INDEX, entry, None) for entry, _ in entries]
 
-    def build_step(self, rows_max: int) -> list[RowWrite]:
-        """Write what belongs to the next rows that are not in the table; returns it."""
-        after = (self._missing_from - 1).to_bytes(8, "big") if self._missing_from else b""
-        rows = self._environment.rows_after(Table.ROWS, after, rows_max, limits.INDEX_STEP_BYTES)
-        last = int.from_bytes(rows[-1][0], "big") + 1 if rows else self._missing_until
-        self._missing_from = min(last, self._missing_until)
-        return self.add(rows)
+    def build(self, rows_count: int) -> list[RowWrite]:
+        """Write what belongs to so many of the rows that are not in the table; returns it."""
+        written: list[RowWrite] = []
+        while rows_count > 0 and not self.is_complete:
+            after = (self._missing_from - 1).to_bytes(8, "big") if self._missing_from else b""
+            rows = self._environment.rows_after(
+                Table.ROWS, after, rows_count, limits.INDEX_STEP_BYTES
+            )
+            last = int.from_bytes(rows[-1][0], "big") + 1 if rows else self._missing_until
+            self._missing_from = min(last, self._missing_until)
+            written += self.add(rows)
+            rows_count -= len(rows)
+        return written
 
     def state_row(self, applied: int, live_count: int, forgotten: int) -> RowWrite:
         """The state at a commit, for which all else is written."""

@@ -16,6 +16,8 @@ ROWS_IN_MEMORY = 5_000_000
 """Of more rows the index is kept in the backend: in memory it takes 1.7 GB,
 and seven seconds at a start. Writes are faster with an index in memory.
 """
+ROWS_LOADED_MAX = 7_500_000
+"""By a start that finds the index in the backend unfinished; of more rows it is made anew."""
 INDEX_RUN_ROWS = 500_000
 """Of an index that is made at a start: sorted at once, in some 60 MB of memory."""
 INDEX_BLOCK_ENTRIES = 10_000

@@ -62,9 +62,9 @@ class KeyOrder:
         else:
             self._firsts[at] = b""
 
-    def dissolve(self) -> bool:
-        """Free one block, of a set that nobody needs any more; whether it was the last."""
-        self._blocks.pop()
+    def dissolve(self, keys_count: int) -> bool:
+        """Free about so many keys of a set that nobody needs any more; whether they were the last."""
+        del self._blocks[-1 - keys_count // limits.BLOCK_KEYS :]
         return not self._blocks
 
     def count_at_most(self, start: bytes, end: bytes | None) -> int:

@@ -619,7 +619,7 @@ class KeyValueStore:
         """
         for _ in range(min(keys_max, len(self._index))):
             self._index.popitem()
-        return not self._index and self._order.dissolve()
+        return not self._index and self._order.dissolve(keys_max)
 
     def use_view(self, view: ReadView) -> None:
         """Read the same flushed rows from elsewhere."""

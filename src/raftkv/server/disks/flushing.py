@@ -166,7 +166,8 @@ class Flushing:
         ):
             self.flush(commit=commit, deleted=deleted)
             self._files.thread.let_catch_up()
-        self._is_idle = is_clean and not (self._is_open or machine.has_unflushed or holds_more)
+        may_free = holds_more or self._former is not None
+        self._is_idle = is_clean and not (self._is_open or machine.has_unflushed or may_free)
 
     @property
     def _has_only_v2(self) -> bool:

@@ -8,6 +8,10 @@ FLUSH_SLICE_ROWS = 256
 """Rows put per slice; between slices the loop's thread gets its turn."""
 INDEX_SLICE_ROWS = 200
 """Indexed at once while clients are served: their requests wait for one slice at most."""
+INDEXED_PER_WRITTEN = 3
+"""Older rows, for each new one: however busy the flush thread is, the index is complete before the
+store has grown by a third.
+"""
 KEYS_FREED = 5000
 """Of an index in memory that is not needed any more, in each turn."""
 DELETED_PER_STEP = 4

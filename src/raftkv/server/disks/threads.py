@@ -41,8 +41,10 @@ from raftkv.watch.history_v2 import encode_rows, list_unused
 
 _LOG: Final = logging.getLogger("raftkv.disk")
 COPY_PAUSE_MIN_S: Final = 0.001
-BACKLOG_MAX: Final = 500
-"""Of a large store: so many batches of rows, some 100 MB, may wait before requests wait for them."""
+BACKLOG_BYTES: Final = 64 << 20
+"""Of a large store: rows that take so much memory may wait before requests wait for them."""
+ROW_OVERHEAD_BYTES: Final = 800
+"""What a row that waits takes beside its own bytes."""
 BEHIND_MAX_S: Final = 0.05
 """A leader must not be silent for longer."""
 
@@ -218,6 +220,8 @@ class FlushBatch:
     """At the end of a transaction: what ``IndexWriter.state_row`` notes."""
     is_indexed: bool = False
     """Whether all rows of the transaction, and of before, stand in the backend's index."""
+    submitted_bytes: int = 0
+    """Of all batches that the thread has got, up to this one."""
     done: Callable[[], None] | None = None
     """Called on the loop once the transaction is durable."""
 
@@ -248,6 +252,8 @@ class FlushThread(_Worker):
         self._copy_to: tuple[Path, Pace, Callable[[bool], None]] | None = None
         self._twin: Twin | None = None
         self._is_twin_unwanted = False
+        self._submitted_bytes = self._begun_bytes = 0
+        """The loop writes the first, this thread the second."""
         self._has_caught_up = threading.Event()
         self._index = self._find_index()
         self._is_index_wanted = False
@@ -302,17 +308,25 @@ class FlushThread(_Worker):
 
     def submit(self, batch: FlushBatch) -> None:
         """Write these rows."""
+        self._submitted_bytes += sum([len(row) + ROW_OVERHEAD_BYTES for _, row in batch.rows])
+        batch.submitted_bytes = self._submitted_bytes
         self._queue.append(batch)
         self.wake()
 
-    def let_catch_up(self) -> None:
-        """Leave the processor to this thread for a moment, if too many batches of a large store wait.
+    @property
+    def _excess(self) -> float:
+        """By how much the rows that wait exceed ``BACKLOG_BYTES``, as a share of it."""
+        return (self._submitted_bytes - self._begun_bytes) / BACKLOG_BYTES - 1
 
-        They take memory, and its index is written more slowly than requests can come.
+    def let_catch_up(self) -> None:
+        """Leave the interpreter to this thread for a moment, if too many rows of a large store wait.
+
+        LMDB gives it up at every row, and a busy loop hands it back only after a whole turn.
         """
-        if self._index is not None and self.backlog > BACKLOG_MAX and not self.is_out_of_space:
+        excess = self._excess
+        if self._index is not None and excess > 0 and not self.is_out_of_space:
             self._has_caught_up.clear()
-            self._has_caught_up.wait(min(0.005 * self.backlog / BACKLOG_MAX, BEHIND_MAX_S))
+            self._has_caught_up.wait(BEHIND_MAX_S * min(excess, 1))
 
     def work(self) -> None:
         """See ``_Worker.work``."""
@@ -325,9 +339,10 @@ class FlushThread(_Worker):
                 if self._queue:
                     batch = self._queue.popleft()
                     self._uncommitted.append(batch)
-                    self._write(batch)
-                    if self.backlog <= BACKLOG_MAX:
+                    self._begun_bytes = batch.submitted_bytes
+                    if self._excess <= 0:
                         self._has_caught_up.set()
+                    self._write(batch)
                 elif self._has_to_index():
                     self._build_index()
                 else:
@@ -351,7 +366,7 @@ class FlushThread(_Worker):
         if self._index is None:
             self._clear_index()
             self._index, self._is_index_wanted = IndexWriter(self._environment), False
-        entries = self._index.build_step(limits.INDEX_SLICE_ROWS)
+        entries = self._index.build(limits.INDEX_SLICE_ROWS)
         if self._twin is not None:
             self._follow(self._twin, [], entries, commit=False)
         time.sleep(COPY_PAUSE_MIN_S)
@@ -381,6 +396,7 @@ class FlushThread(_Worker):
         indexed: list[RowWrite] = []
         if self._index is not None:
             indexed = self._index.add(rows)
+            indexed += self._index.build(len(rows) * limits.INDEXED_PER_WRITTEN)
             others += self._index.remove(batch.deleted)
         others += [(Table.ROWS, row_id.to_bytes(8, "big"), None) for row_id in batch.deleted]
         if others:

@@ -157,13 +157,17 @@ def test_an_index_is_completed_among_rows_that_came_meanwhile(tmp_path: Path, mo
     rows = [row_of(chance, number) for number in range(1, 101)]
     write(environment, rows[:60], 3)
     writer = IndexWriter(environment)  # as a member does while it serves, until it is killed
-    writer.build_step(20)
+    writer.build(20)
     writer.add(rows[60:])
     environment.append_rows(Table.ROWS, rows[60:])
     environment.write_rows([writer.state_row(3, 0, 0)])
     environment.commit()
     assert state_of(environment) == (False, 0)
     monkeypatch.setattr(limits, "ROWS_IN_MEMORY", 50)
+    monkeypatch.setattr(limits, "ROWS_LOADED_MAX", 100)
+    prepare_index(environment, lambda *_: pytest.fail("the member goes on with it"))
+    assert state_of(environment) == (False, 0)
+    monkeypatch.setattr(limits, "ROWS_LOADED_MAX", 99)
     prepare_index(environment, lambda done, _: done <= 100 or pytest.fail("it never ends"))
     newest = {key_of(row): int.from_bytes(i, "big") for i, row in rows}
     assert state_of(environment) == (True, sum(not row_id & 1 for row_id in newest.values()))

@@ -14,6 +14,7 @@ from raftkv.backend.environment import Environment
 from raftkv.backend.key_index import entries_of
 from raftkv.backend.schema import Table
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.server.disks import limits as disk_limits
 from raftkv.server.disks.flushing import FLUSH_EVERY_S
 from raftkv.server.process import pace
 from raftkv.store import limits as store_limits
@@ -159,4 +160,27 @@ def test_a_store_that_grows_large_keeps_what_the_disk_has_yet_to_hear(
     member.write(batches_left=len(member.thread._queue) - 1)
     assert isinstance(member.machine.kv, LargeStore)
     assert member.machine.kv.latest(b"k1") is None
+    member.close()
+
+
+@pytest.mark.parametrize("killed_at", [0, 4, 6])
+def test_the_index_is_complete_soon_though_the_flush_thread_is_never_idle(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, killed_at: int
+) -> None:
+    monkeypatch.setattr(limits, "ROWS_IN_MEMORY", 3000)
+    monkeypatch.setattr(disk_limits, "INDEX_SLICE_ROWS", 1)  # what it does when it has time
+    member = StoredMember(tmp_path)
+    keys = (b"%05d" % (number * 7919 % 10_007) for number in count())
+    log = [(Index(1), Term(1), [put(next(keys)) for _ in range(3001)])]
+    member.apply(log[0])
+    for turn in range(2, 16):
+        log.append((Index(turn), Term(1), [put(next(keys)) for _ in range(100)]))
+        member.apply(log[-1])
+        member.run(1)
+        if turn == killed_at:
+            member.restart(log)
+            assert member.thread.is_indexing, "the start did not wait for it"
+    kv = member.machine.kv
+    assert isinstance(kv, LargeStore)
+    assert kv.live_count == len(kv.row_ids(b"\0", b"\0", 0)) == 4401
     member.close()

@@ -377,7 +377,7 @@ def test_a_disk_without_room_for_the_copy_costs_the_copy_only(
 def test_requests_wait_for_the_index_of_a_large_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(threads, "BACKLOG_MAX", 1)
+    monkeypatch.setattr(threads, "BACKLOG_BYTES", threads.ROW_OVERHEAD_BYTES)
     monkeypatch.setattr(backend_limits, "ROWS_IN_MEMORY", 1)
     environment = Environment(tmp_path / "store")
     rows = [((1 << 21 | i << 1).to_bytes(8, "big"), encode_tombstone(b"k", i)) for i in range(99)]
