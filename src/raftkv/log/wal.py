@@ -474,6 +474,16 @@ def _replay_segment(contents: WalContents, path: Path, segment: SegmentContents)
         offset = record.end
 
 
+def check_unused(directory: Path) -> None:
+    """Make sure that no process has a log open in this directory; it need not exist.
+
+    Raises:
+        LogInUse: one has.
+    """
+    if (directory / _LOCK).exists():
+        os.close(_take_lock(directory))
+
+
 def _take_lock(directory: Path) -> int:
     try:
         descriptor = os.open(directory / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -103,9 +103,16 @@ def test_directory_of_another_member(tmp_path: Path) -> None:
 
 def test_directory_in_use(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster:
+        member = tmp_path / "m0" / "member"
+        under_way = [member / name for name in ("export-1-1", "spool-1")]
+        under_way += [member / name / "data.mdb" for name in ("store.defrag", "store.next")]
+        for path in under_way:
+            path.parent.mkdir(exist_ok=True)
+            path.touch()
         arguments = flags("m0", tmp_path / "m0", free_ports(2))
         done = run(tmp_path, *arguments)
         assert "another process uses this log" in one_line(done)
+        assert all(path.exists() for path in under_way), "the member that runs needs them"
         cluster.wait_healthy()
 
 

@@ -28,7 +28,7 @@ from raftkv.disk_answers import read_anew, sync
 from raftkv.lease.lessor import Lessor
 from raftkv.log.errors import StorageError
 from raftkv.log.segment import list_segments, sync_directory
-from raftkv.log.wal import Metadata, Wal, create_log
+from raftkv.log.wal import Metadata, Wal, check_unused, create_log
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.effects import Persist
 from raftkv.replica.inputs import Boot
@@ -95,12 +95,14 @@ def paths(config: Config) -> tuple[Path, Path]:
 
 
 def has_member(config: Config) -> bool:
-    """Whether this directory holds a member already.
+    """Whether this directory holds a member already; asked before a start changes any file.
 
     Raises:
         ConfigError: it holds something else.
+        LogInUse: the member is running, and needs the files that a start takes for leftovers.
     """
     member, wal = paths(config)
+    check_unused(wal)
     if (member / "snap" / "db").exists():
         raise ConfigError(
             f"--data-dir {config.data_dir} was written by etcd: take a snapshot there and restore "
