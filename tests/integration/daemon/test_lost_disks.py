@@ -12,6 +12,8 @@ from etcdwire import messages as m
 from kvclient import Client, Unavailable
 from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
+from raftkv.snapshot.export import export_file
+from raftkvctl.offline.restore import Target, restore
 from tests.kit.servers import SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
@@ -90,6 +92,51 @@ def test_an_older_copy_of_a_disk_is_refused(tmp_path: Path) -> None:
         shutil.move(tmp_path / "right", tmp_path / follower.name)
         follower.start()
         cluster.wait_healthy()
+
+
+def test_a_member_whose_log_is_not_mounted_waits_for_it(tmp_path: Path) -> None:
+    disk = tmp_path / "disk"
+    with Cluster("raftkv", tmp_path, flags=[f"--wal-dir={disk / 'wal'}"]) as cluster:
+        (member,) = cluster.members
+        write(cluster, 50)
+        member.kill()
+        disk.rename(tmp_path / "unmounted")
+        assert "mount its disk" in start_refused(member)
+        (tmp_path / "unmounted").rename(disk)
+        cluster.start_members()
+        with cluster.client() as client:
+            assert len(client.get_prefix(b"k")) == 50
+
+
+def test_a_new_place_for_the_log_needs_its_files(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        write(cluster, 50)
+        member.kill()
+        member.arguments.append(f"--wal-dir={tmp_path / 'wal'}")
+        assert "move the files of" in start_refused(member)
+        (tmp_path / "m0" / "member" / "wal").rename(tmp_path / "wal")
+        cluster.start_members()
+        with cluster.client() as client:
+            assert len(client.get_prefix(b"k")) == 50
+
+
+def test_a_store_is_saved_without_its_log_and_restored_for_one_member(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        write(cluster, 50)
+        assert member.stop() == 0
+        saved, data_dir, wal = tmp_path / "saved.db", tmp_path / "m0", tmp_path / "wal"
+        shutil.rmtree(data_dir / "member" / "wal")
+        export_file(data_dir / "member" / "store", saved)
+        shutil.rmtree(data_dir)
+        target = Target("m0", data_dir, wal, f"m0={member.peer_url}", "other", member.peer_url)
+        restore(saved, target, skip_hash_check=True)
+        assert "give the --wal-dir that it had" in start_refused(member)
+        member.arguments.append(f"--wal-dir={wal}")
+        cluster.start_members()
+        with cluster.client() as client:
+            assert len(client.get_prefix(b"k")) == 50
 
 
 def test_another_clusters_peer_is_noticed_before_anything_is_written(tmp_path: Path) -> None:

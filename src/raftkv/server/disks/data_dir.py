@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -124,7 +125,22 @@ def has_member(config: Config) -> bool:
             f"--data-dir {config.data_dir}: there is a log in {wal} but no store: the directory "
             "is damaged or not mounted; nothing was changed",
         )
+    if has_store and not has_log and (member / _INCARNATION).exists():
+        raise _explain_missing_log(config)
     return has_log and has_store
+
+
+def _explain_missing_log(config: Config) -> ConfigError:
+    """With a new log a member would lack its votes, and the writes that its store has not yet."""
+    member, wal = paths(config)
+    usual = member / "wal"
+    remedy = "mount its disk, or give the --wal-dir that it had"
+    if usual.is_dir() and list_segments(usual):
+        remedy = f"move the files of {usual} there, or leave --wal-dir out"
+    return ConfigError(
+        f"--data-dir {config.data_dir} holds a member, but its log is not in {wal}: {remedy}; "
+        "nothing was changed"
+    )
 
 
 def exchange_stores(member: Path, new: Path) -> None:
@@ -166,12 +182,21 @@ def create_files(
 ) -> None:
     """Write an empty store and a log; founders' members stand in the log, a joiner's log is empty.
 
-    The log comes last: a directory without one counts as no member, so that a crash in between
-    only means to begin again.
+    The log comes last: a directory without one that was never started counts as no member, so that
+    a crash in between only means to begin again.
+
+    Raises:
+        ConfigError: a snapshot was restored here for another member, whose log is elsewhere.
     """
     member, wal_dir = paths(config)
     make_private(config)
     environment = Environment(member / "store")
+    with closing(environment.view()) as view:
+        is_restored = view.number(schema.META_APPLIED_INDEX) > 0
+        owner = view.number(schema.META_CLUSTER_ID), view.number(schema.META_MEMBER_ID)
+    if is_restored and owner != (cluster_id, member_id):
+        environment.close()
+        raise _explain_missing_log(config)
     number = schema.encode_number
     environment.write_rows(
         [
