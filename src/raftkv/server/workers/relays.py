@@ -80,13 +80,16 @@ class Gathering:
         if kind == f.RANGES:
             if len(message) < 3 or message[0] != _KEY or not 0 < message[1] < 128:
                 return False
+            if len(message) < 2 + message[1]:
+                return False
             rest = message[2 + message[1] :]
             if rest:
                 if rest != _SERIALIZABLE:
                     return False
                 kind = f.LOCAL_RANGES
         elif kind == f.PUTS:
-            if split_put(message, 0) is None:
+            usual = split_put(message, 0)
+            if usual is None or not usual[0]:
                 return False
         else:
             txn = read_usual_txn(message, self._settings.max_txn_ops)
