@@ -10,7 +10,14 @@ from typing import Final
 
 from etcdwire import limits
 from etcdwire.messages import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from etcdwire.protobuf import decode, decode_request, decode_varint, encode_varint, to_signed
+from etcdwire.protobuf import (
+    DEPTH_MAX,
+    decode,
+    decode_request,
+    decode_varint,
+    encode_varint,
+    to_signed,
+)
 
 _SMALL = [bytes((i,)) for i in range(128)]
 
@@ -88,13 +95,13 @@ def decode_range(data: bytes) -> RangeRequest:
     return decode_request(RangeRequest, data)
 
 
-def decode_txn(data: bytes, *, has_reads: bool = True) -> TxnRequest:
+def decode_txn(data: bytes, *, has_reads: bool = True, depth_max: int = DEPTH_MAX) -> TxnRequest:
     """Decode a transaction; the usual shape is guards (1), then (2) and else (3), all short.
 
     Without reads, those of a single key as it is now are left out: they change nothing.
     """
     if len(data) > limits.TXN_BYTES_MAX:
-        return decode(TxnRequest, data)
+        return decode(TxnRequest, data, depth_max)
     guards: list[Compare] = []
     then: list[RequestOp] = []
     otherwise: list[RequestOp] = []
@@ -114,7 +121,8 @@ def decode_txn(data: bytes, *, has_reads: bool = True) -> TxnRequest:
                 guards.append(_decode_guard(data[at:stop]))
             elif tag in (0x12, 0x1A):
                 if has_reads or data[at] != 0x0A or not _is_one_key(data, at, stop):
-                    (then if tag == 0x12 else otherwise).append(_decode_operation(data[at:stop]))
+                    operation = _decode_operation(data[at:stop], depth_max - 1)
+                    (then if tag == 0x12 else otherwise).append(operation)
             else:
                 break
             at = stop
@@ -122,7 +130,7 @@ def decode_txn(data: bytes, *, has_reads: bool = True) -> TxnRequest:
             return TxnRequest(guards, then, otherwise)
     except IndexError:
         pass  # short or damaged: the tables decide
-    return decode(TxnRequest, data)
+    return decode(TxnRequest, data, depth_max)
 
 
 def _is_one_key(data: bytes, at: int, stop: int) -> bool:
@@ -140,14 +148,14 @@ def _find_payload(data: bytes, at: int) -> tuple[int, int]:
     return at + 3, at + 3 + (size & 127 | high << 7)
 
 
-def _decode_operation(data: bytes) -> RequestOp:
+def _decode_operation(data: bytes, depth_max: int) -> RequestOp:
     start, stop = _find_payload(data, 0)
     if stop == len(data):
         if data[0] == 0x12:
             return RequestOp(request_put=decode_put(data[start:]))
         if data[0] == 0x0A:
             return RequestOp(request_range=decode_range(data[start:]))
-    return decode(RequestOp, data)
+    return decode(RequestOp, data, depth_max)
 
 
 _COMPARED: Final = {0x20: "version", 0x28: "create_revision", 0x30: "mod_revision", 0x40: "lease"}

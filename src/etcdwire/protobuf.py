@@ -25,6 +25,10 @@ class DecodeError(ValueError):
     """These bytes are not a message of the expected type."""
 
 
+class TooDeepError(DecodeError):
+    """Too many messages lie within each other."""
+
+
 class Kind(enum.Enum):
     """How a field's value is carried."""
 
@@ -246,6 +250,12 @@ def encode(message: Message) -> bytes:
 
 REQUEST_FIELDS_MAX: Final = 10_000
 """Each takes up to 2 us to decode, and 1.5 MiB may hold 750,000 of them."""
+DEPTH_MAX: Final = 270
+"""Messages within each other; the 128 levels of etcd's deepest transaction have two each.
+
+Python's own limit would depend on who calls: what one caller decodes, the next one could not. It
+is 1000 frames, and a message takes up to three.
+"""
 
 
 class _Budget:
@@ -262,7 +272,9 @@ class _Budget:
             raise DecodeError("too many fields")
 
 
-def _decode_value(field: Field, data: bytes, at: int, budget: _Budget | None) -> tuple[Any, int]:
+def _decode_value(
+    field: Field, data: bytes, at: int, budget: _Budget | None, depth_max: int
+) -> tuple[Any, int]:
     value, at = decode_varint(data, at)
     if field.kind in VARINT_KINDS:
         return _read_number(field.kind, value), at
@@ -271,17 +283,17 @@ def _decode_value(field: Field, data: bytes, at: int, budget: _Budget | None) ->
         raise DecodeError(f"field {field.name}: {value} bytes announced, {len(data) - at} left")
     raw = data[at:stop]
     if field.kind is Kind.MESSAGE:
-        return _decode(TYPES[field.type_name], raw, budget), stop
+        return _decode(TYPES[field.type_name], raw, budget, depth_max - 1), stop
     return (raw if field.kind is Kind.BYTES else _read_text(field.name, raw)), stop
 
 
-def decode(message_type: type[M], data: bytes) -> M:
+def decode(message_type: type[M], data: bytes, depth_max: int = DEPTH_MAX) -> M:
     """Decode one message.
 
     Raises:
-        DecodeError: truncated or contradictory bytes.
+        DecodeError: truncated or contradictory bytes, or messages that are nested too deeply.
     """
-    return _decode(message_type, data, None)
+    return _decode(message_type, data, None, depth_max)
 
 
 def decode_request(message_type: type[M], data: bytes, fields_max: int = REQUEST_FIELDS_MAX) -> M:
@@ -291,10 +303,13 @@ def decode_request(message_type: type[M], data: bytes, fields_max: int = REQUEST
         DecodeError: see ``decode``; or it has too many fields.
     """
     # A field has two bytes at least.
-    return _decode(message_type, data, _Budget(fields_max) if len(data) > 2 * fields_max else None)
+    budget = _Budget(fields_max) if len(data) > 2 * fields_max else None
+    return _decode(message_type, data, budget, DEPTH_MAX)
 
 
-def _decode(message_type: type[M], data: bytes, budget: _Budget | None) -> M:
+def _decode(message_type: type[M], data: bytes, budget: _Budget | None, depth_max: int) -> M:
+    if not depth_max:
+        raise TooDeepError("messages are nested too deeply")
     message = message_type()
     by_tag = message_type.BY_TAG
     at, end = 0, len(data)
@@ -303,7 +318,7 @@ def _decode(message_type: type[M], data: bytes, budget: _Budget | None) -> M:
             budget.spend()
         row = by_tag.get(data[at])
         if row is None:
-            at = _decode_unusual(message, data, at, budget)
+            at = _decode_unusual(message, data, at, budget, depth_max)
             continue
         name, carried, field = row
         value: Any
@@ -320,7 +335,7 @@ def _decode(message_type: type[M], data: bytes, budget: _Budget | None) -> M:
             raw = data[at:stop]
             at = stop
             if carried == _MESSAGE:
-                value = _decode(TYPES[field.type_name], raw, budget)
+                value = _decode(TYPES[field.type_name], raw, budget, depth_max - 1)
             else:
                 value = raw if carried == _BYTES else _read_text(name, raw)
         elif value > 127 or carried == _SWITCH:
@@ -358,7 +373,9 @@ def _read_number(kind: Kind, value: int) -> int:
     return to_signed(value)
 
 
-def _decode_unusual(message: Message, data: bytes, at: int, budget: _Budget | None) -> int:
+def _decode_unusual(
+    message: Message, data: bytes, at: int, budget: _Budget | None, depth_max: int
+) -> int:
     """A field with a large number, of another wire type, unknown, or of packed numbers."""
     tag, at = decode_varint(data, at)
     field = message.BY_NUMBER.get(tag >> 3)
@@ -379,7 +396,7 @@ def _decode_unusual(message: Message, data: bytes, at: int, budget: _Budget | No
     expected = 0 if field.kind in VARINT_KINDS else 2
     if wire != expected:
         raise DecodeError(f"field {field.name}: wire type {wire}")
-    value, at = _decode_value(field, data, at, budget)
+    value, at = _decode_value(field, data, at, budget, depth_max)
     if field.repeated:
         getattr(message, field.name).append(value)
     else:

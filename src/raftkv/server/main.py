@@ -18,6 +18,7 @@ from raftkv.api.pages.origins import Origins
 from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.log.errors import StorageError as LogError
+from raftkv.replica.codecs.commands import LOGGED_DEPTH_MAX
 from raftkv.server.admission import check_not_seen, check_restart
 from raftkv.server.audit_log import AuditLog
 from raftkv.server.disks import data_dir
@@ -153,6 +154,7 @@ class _Daemon:
         if opened.repaired_bytes:
             _LOG.warning("log: cut off %d bytes of an unfinished write", opened.repaired_bytes)
         sys.setswitchinterval(SWITCH_INTERVAL_S)
+        sys.setrecursionlimit(sys.getrecursionlimit() + LOGGED_DEPTH_MAX)
         loop = new_event_loop()
         try:
             loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))

@@ -19,8 +19,14 @@ import pytest
 
 from etcdwire import messages as m
 from kvclient import Client, ClientTLS, RequestError
+from raftkv.log.wal import Wal
+from raftkv.replica.codecs.batch import encode_batch
+from raftkv.replica.codecs.commands import CommandKind
+from raftkv.replica.effects import Persist
+from raftkv.values import Entry, EntryKind, Index
 from tests.conformance.api.runner import Server
 from tests.kit.authority import Authority
+from tests.kit.odd_encodings import hide_nesting
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
@@ -91,6 +97,24 @@ def test_json_holds_the_largest_value(tmp_path: Path, max_bytes: int) -> None:
         )
         assert status == 200, answer
         assert client.get(b"k") == value
+
+
+def test_a_log_with_the_deepest_transaction_of_earlier_versions_is_applied(tmp_path: Path) -> None:
+    """They accepted some that no member could decode again, at any start."""
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        assert member.stop() == 0
+        wal, contents = Wal.open(tmp_path / "m0" / "member" / "wal")
+        last = contents.entries[-1]
+        command = bytes((CommandKind.TXN,)) + hide_nesting(499)
+        batch = encode_batch(contents.metadata.member_id, 1, 1000, [command])
+        entry = Entry(last.term, Index(last.index + 1), EntryKind.COMMANDS, batch)
+        wal.write([Persist(1, None, (entry,), None, must_sync=True)])
+        wal.sync()
+        wal.close()
+        cluster.start_members()
+        with cluster.client() as client:
+            assert client.get(b"k") == b"v"
 
 
 def test_garbage_ends_its_connection_only(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from etcdwire.messages import (
     RequestOp,
     TxnRequest,
 )
-from etcdwire.protobuf import decode_request
+from etcdwire.protobuf import TooDeepError, decode_request
 from etcdwire.usual_txn import UsualTxn, read_usual_txn
 from raftkv.api import limits
 from raftkv.api.calls import (
@@ -129,7 +129,7 @@ def txn(host: Host, call: Call, data: bytes) -> None:
             if is_short
             else decode_request(TxnRequest, data, host.limits.fields_max)
         )
-    except RecursionError:
+    except TooDeepError:
         raise errors.TOO_MANY_OPS.copy() from None
     check_txn(request, host.limits.max_txn_ops)
     check_compares(request)

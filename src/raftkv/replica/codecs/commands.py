@@ -19,6 +19,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from etcdwire.errors import NOT_STORABLE
+from etcdwire.hot import decode_txn
+from etcdwire.messages import TxnRequest
 from raftkv.store.upkeep.alarms import is_storable
 
 
@@ -84,6 +86,15 @@ def pack(layout: struct.Struct, *numbers: int) -> bytes:
         return layout.pack(*numbers)
     except struct.error:
         raise NOT_STORABLE.copy() from None
+
+
+LOGGED_DEPTH_MAX: Final = 1000
+"""Of the messages in a command: earlier versions accepted as many as Python's stack had room for."""
+
+
+def decode_logged_txn(command: bytes, *, has_reads: bool = True) -> TxnRequest:
+    """The transaction of a command, whichever version accepted it; see ``hot.decode_txn``."""
+    return decode_txn(command[1:], has_reads=has_reads, depth_max=LOGGED_DEPTH_MAX)
 
 
 class MethodV2(enum.IntEnum):

@@ -24,7 +24,7 @@ from etcdwire.errors import (
     USER_EMPTY,
     RequestError,
 )
-from etcdwire.hot import decode_put, decode_txn, split_put
+from etcdwire.hot import decode_put, split_put
 from etcdwire.messages import DeleteRangeRequest, TxnRequest
 from etcdwire.protobuf import decode
 from etcdwire.usual_txn import UsualTxn, read_usual_txn
@@ -47,6 +47,7 @@ from raftkv.replica.codecs.commands import (
     decode_expire,
     decode_grant,
     decode_lease_expire,
+    decode_logged_txn,
     decode_login,
     decode_revoke,
     decode_v2,
@@ -347,7 +348,7 @@ class Machine:
         if kind == CommandKind.PUT:
             lease_ids = {decode_put(command[1:]).lease}
         elif kind == CommandKind.TXN:
-            lease_ids = leases_of(decode_txn(command[1:]))
+            lease_ids = leases_of(decode_logged_txn(command))
         else:
             lease_ids = {decode_revoke(command)}
         leases = self.lessor.leases
@@ -366,7 +367,7 @@ class Machine:
             return None
         if kind in (CommandKind.PUT, CommandKind.LEASE_GRANT):
             return NO_SPACE
-        if kind == CommandKind.TXN and has_puts(decode_txn(command[1:])):
+        if kind == CommandKind.TXN and has_puts(decode_logged_txn(command)):
             return NO_SPACE
         if kind == CommandKind.V2 and decode_v2(command).method not in _SHRINKING:
             return V2Error(RAFT_INTERNAL, NO_SPACE.message, self.tree.index)
@@ -446,7 +447,7 @@ class Machine:
         if isinstance(usual, tuple):
             result = apply_usual_txn(self.kv, usual, is_answered=is_answered)
         else:
-            request = usual or decode_txn(command[1:], has_reads=is_answered)
+            request = usual or decode_logged_txn(command, has_reads=is_answered)
             result = apply_txn(self.kv, request, is_answered=is_answered)
         self._publish(result[0])
         return result
