@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.kit.servers import Cluster, free_ports
+from tests.kit.waiting import wait_for
 
 UPGRADE = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n"
 
@@ -65,3 +67,19 @@ def test_a_read_sees_the_write_before_it(ports: dict[str, int]) -> None:
     assert len(answers) == 600
     for number in range(300):
         assert b'"value":"%03d"' % number in answers[2 * number + 1]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_wait_ends_whose_client_left_before_it_began(tmp_path: Path, workers: int) -> None:
+    """A candidate for a lock waits only once it has its place; a worker hears of any wait later."""
+    lock = b'POST /v3/lock/lock HTTP/1.1\r\nHost: x\r\nContent-Length: 15\r\n\r\n{"name":"bA=="}'
+    with (
+        Cluster("raftkv", tmp_path, flags=[f"--workers={workers}"]) as cluster,
+        cluster.client() as client,
+    ):
+        port = int(cluster.endpoints[0].rpartition(":")[2])
+        assert b'"key":' in ask(port, lock)
+        assert ask(port, lock) == b""
+        wait_for(lambda: len(client.get_prefix("l/")) == 1, 10, "it has left the queue")
+        waited = ask(port, b"GET /v2/keys/quiet?wait=true HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert waited.endswith(b"\r\n0\r\n\r\n")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
 from typing import Final, Protocol
 
@@ -37,6 +38,8 @@ from raftkv.server.protocols.repeated_head import RepeatedHead, remember
 from raftkv.server.protocols.websockets import SocketBody, SocketReply
 from raftkv.server.sockets.connection import Connection, Plane, internal_error
 
+LATE_WAIT_S: Final = 1.0
+"""A wait that begins when its client has closed its half lasts so long: a login is answered by then."""
 _DATE: Final = DateHeader(time.time)
 _HEAD_END: Final = (b"", b"")
 """Joined to the lines of a head they end it."""
@@ -148,6 +151,15 @@ class Http1Codec:
             return False
         self._connection.touch()
         return True
+
+    def note_wait(self, reply: _Reply) -> None:
+        """An answer may take for ever from now on: the end of input may have come before."""
+        if self._has_ended and not self._is_reading:
+            self._connection.loop.call_later(LATE_WAIT_S, partial(self._end_late_wait, reply))
+
+    def _end_late_wait(self, reply: _Reply) -> None:
+        if self._reply is reply and not self._answer_last():
+            self._connection.abort()
 
     def close(self) -> None:
         """The connection is gone."""
@@ -473,6 +485,8 @@ class _Reply:
 
     def on_close(self, callback: Callable[[], None]) -> None:
         """Remember the callback."""
+        if self._on_close is None:
+            self._codec.note_wait(self)
         self._on_close = callback
 
     def abandon(self) -> None:
