@@ -91,7 +91,7 @@ class Call(Protocol):
         """
 
     def begin(self, length: int) -> BodyWriter | None:
-        """Answer with a message of so many bytes, in pieces; None when the call is repeated."""
+        """Answer with a message of so many bytes, in pieces; None when it is repeated or refused."""
 
     def ok(self, body: bytes) -> None:
         """Answer with an encoded response message."""

@@ -148,7 +148,7 @@ def answer(host: Host, client: int, call: Call, request: RangeRequest) -> None:
     def measured() -> None:
         walk = steps.walk
         writer = waiting.end().begin(len(head) + walk.size_bytes + len(walk.tail))
-        if writer is None:  # permissions changed meanwhile: the call is repeated
+        if writer is None:  # too large, or permissions changed meanwhile and the call is repeated
             steps.close()
             return
         writer.send(head)

@@ -19,6 +19,7 @@ from raftkv.server.protocols.http2_carrier import CallCarrier
 from raftkv.server.protocols.timed_call import Counter
 from raftkv.server.sockets.connection import internal_error
 
+MESSAGE_BYTES_MAX: Final = (1 << 32) - 1
 _LOG: Final = logging.getLogger("raftkv.http2")
 _TRAILERS_OK: Final = grpc.TRAILERS_OK
 _RESPONSE_HEADERS: Final = grpc.RESPONSE_HEADERS
@@ -53,8 +54,14 @@ class UnaryCall:
             self._counter.fail(Code.CANCELLED)
         callback()
 
-    def begin(self, length: int) -> BodyWriter:
-        """Announce a message of so many bytes."""
+    def begin(self, length: int) -> BodyWriter | None:
+        """Announce a message of so many bytes, unless that is more than its prefix can say."""
+        if length > MESSAGE_BYTES_MAX:
+            text = (
+                f"grpc: trying to send message larger than max ({length} vs. {MESSAGE_BYTES_MAX})"
+            )
+            self.fail(ApiError(Code.RESOURCE_EXHAUSTED, text))
+            return None
         return _UnaryBody(self._codec, self._stream_id, length, self._counter)
 
     def ok(self, body: bytes) -> None:

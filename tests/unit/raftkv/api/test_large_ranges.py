@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,8 +13,10 @@ from etcdwire.errors import ApiError
 from etcdwire.protobuf import Message, decode, encode
 from raftkv.api import limits
 from raftkv.api.access import Caller
+from raftkv.api.services import RANGE_PATH
 from raftkv.api.v3 import large_ranges
 from raftkv.api.v3.large_ranges import RangeStream
+from raftkv.server.protocols.grpc_calls import UnaryCall
 from raftkv.store.range_walk import RangeWalk
 from tests.kit.one_member import Answer, OneMember, Stream
 
@@ -75,6 +79,21 @@ def test_nothing_of_a_large_range_waits_for_the_collector() -> None:
         assert [found for found in gc.get_objects() if isinstance(found, RangeWalk)] == []
     finally:
         gc.enable()
+
+
+def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() -> None:
+    member, ended = filled(), []
+    session = SimpleNamespace(
+        header_list_bytes=1 << 16, end=lambda _, block: ended.append(block), send_head=Mock()
+    )
+    carrier = Mock(session=session, expired=set(), begun={})
+    call = UnaryCall(carrier, 1, member.figures.methods[RANGE_PATH])
+    large_ranges.answer(member, 0, call, m.RangeRequest(b"k", b"l"))  # type: ignore[arg-type]
+    (walk,) = [one for one in gc.get_referrers(member.machine.kv) if isinstance(one, RangeWalk)]
+    walk.size_bytes += 1 << 32  # as if the values were large
+    member.deliver()
+    assert b"larger than max" in ended[0]
+    assert not member.machine.kv._held
 
 
 def test_a_small_range_of_a_large_store_is_answered_at_once() -> None:
