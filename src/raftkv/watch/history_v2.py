@@ -154,8 +154,9 @@ class HistoryV2:
         candidates.extend(event.deleted_paths)
         for path in candidates:
             for waiter in list(self._waiters.get(path, ())):
-                if event.store_index < waiter.since_index or not _matches(
-                    event, path, recursive=waiter.recursive
+                is_deleted = len(path) > len(key)  # known without a search through all those
+                if event.store_index < waiter.since_index or not (
+                    is_deleted or _is_above(path, key, recursive=waiter.recursive)
                 ):
                     continue
                 self.deliveries.append((waiter, event))
@@ -234,11 +235,16 @@ def decode_row(row: bytes) -> list[EventV2]:
 
 def _matches(event: EventV2, path: str, *, recursive: bool) -> bool:
     key = event.node.key
+    if event.refresh:
+        return False
+    return _is_above(path, key, recursive=recursive) or path in event.deleted_paths
+
+
+def _is_above(path: str, key: str, *, recursive: bool) -> bool:
+    """Whether a path is a key, or a directory whose waiters see it."""
     if key == path:
-        return not event.refresh
-    if path in event.deleted_paths:
         return True
     prefix = path if path == "/" else path + "/"
-    if not recursive or event.refresh or not key.startswith(prefix):
+    if not recursive or not key.startswith(prefix):
         return False
     return not any(name.startswith("_") for name in key[len(prefix) :].split("/"))

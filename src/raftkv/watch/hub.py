@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from etcdwire.hot import encode_field
 from raftkv.store.mvcc import Change
 from raftkv.watch import limits
+from raftkv.watch.watched_ranges import WatchedRanges
 
 
 class Interest(NamedTuple):
@@ -104,8 +105,8 @@ class WatchHub:
         self._row_of = row_of
         self._audiences: dict[tuple[bytes, bytes], dict[Interest, Audience]] = {}
         """By range; keys have an empty end."""
-        self._ranges: dict[tuple[bytes, bytes], None] = {}
-        """Those that have to be tried."""
+        self._ranges = WatchedRanges()
+        """Those that have an end."""
         self._coming: dict[Watcher, None] = {}
         """Watchers that got no events yet; some begin at a later revision."""
         self._deliveries: list[Delivery] = []
@@ -141,7 +142,8 @@ class WatchHub:
         del audiences[audience.interest]
         if not audiences:
             del self._audiences[place]
-            self._ranges.pop(place, None)
+            if audience.interest.range_end:
+                self._ranges.remove(place)
 
     def take_all(self, revision: int) -> list[Watcher]:
         """Give up all watchers: the state jumped, each has to catch up.
@@ -159,7 +161,7 @@ class WatchHub:
             watcher.audience = None
         self._coming.clear()
         self._audiences.clear()
-        self._ranges.clear()
+        self._ranges = WatchedRanges()
         self.watchers_count = 0
         return watchers
 
@@ -207,7 +209,7 @@ class WatchHub:
             interest = watcher.interest
             place = (watcher.key, watcher.range_end)
             if watcher.range_end:
-                self._ranges[place] = None
+                self._ranges.add(place)
             audience = self._audiences.setdefault(place, {}).setdefault(
                 interest, Audience(interest)
             )
@@ -220,10 +222,11 @@ class WatchHub:
         found = self._audiences.get((key, b""))
         if found is not None:
             yield from found.values()
-        for place in self._ranges:
-            start, end = place
-            if start <= key and (key < end or end == b"\0"):  # ``in_range``, without its call
-                yield from self._audiences[place].values()
+        for length, stems in self._ranges.by_length.items():
+            for place in stems.get(key[:length], ()):
+                start, end = place
+                if start <= key and (key < end or end == b"\0"):  # ``in_range``, without its call
+                    yield from self._audiences[place].values()
 
     @property
     def has_deliveries(self) -> bool:
