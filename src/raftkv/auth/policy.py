@@ -16,7 +16,7 @@ needs depends on the keys attached to it when the command is applied: see ``chec
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from etcdwire.errors import PERMISSION_DENIED
 from etcdwire.messages import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
@@ -82,11 +82,11 @@ def check_txn(rights: Rights, request: TxnRequest) -> None:
                 stack.append(operation.request_txn)
 
 
-def check_lease_keys(rights: Rights, keys: Iterable[bytes]) -> None:
+def check_lease_keys(rights: Rights, keys: Collection[bytes]) -> None:
     """Refuse to end a lease, or to tie a key to it, when the caller may not write all its keys.
 
     Raises:
         RequestError: permission denied.
     """
-    if not rights.is_root and not all(rights.may_write(key) for key in keys):
+    if not rights.may_write_each(keys):
         raise PERMISSION_DENIED.copy()

@@ -8,7 +8,7 @@ touch each other (``[a, b)`` and ``[b, c)``) cover ``[a, c)`` together, as in et
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from etcdwire.messages_auth import Permission, PermissionType
@@ -82,6 +82,12 @@ class Rights:
     def may_write(self, key: bytes, range_end: bytes = b"") -> bool:
         """Whether the range may be written or deleted."""
         return self.is_root or self.write.covers(key, range_end)
+
+    def may_write_each(self, keys: Collection[bytes]) -> bool:
+        """Whether all these keys may be written; nearly always one range has them all."""
+        if not keys or self.is_root or self.write.is_everything:
+            return True
+        return self.write.covers(min(keys), max(keys) + b"\0") or all(map(self.may_write, keys))
 
     @property
     def has_all_keys(self) -> bool:

@@ -352,12 +352,7 @@ class Machine:
         else:
             lease_ids = {decode_revoke(command)}
         leases = self.lessor.leases
-        return rights.is_root or all(
-            rights.may_write(key)
-            for lease_id in lease_ids
-            if lease_id in leases
-            for key in leases[lease_id].keys
-        )
+        return all(rights.may_write_each(leases[one].keys) for one in lease_ids if one in leases)
 
     def _find_alarm(self, kind: int, command: bytes) -> object:
         """Why an alarm forbids a command; None when it does not."""

@@ -70,3 +70,11 @@ def test_an_unknown_kind_grants_nothing() -> None:
     rights = Rights([Permission(7, b"k")], is_root=False)
     assert not rights.may_read(b"k")
     assert not rights.may_write(b"k")
+
+
+@given(st.lists(st.tuples(KEYS, ENDS), max_size=4), st.lists(KEYS, max_size=4))
+def test_keys_of_a_lease_may_be_written_if_each_may(
+    granted: list[tuple[bytes, bytes]], keys: list[bytes]
+) -> None:
+    rights = Rights([Permission(PermissionType.WRITE, *row) for row in granted], is_root=False)
+    assert rights.may_write_each(keys) == all(map(rights.may_write, keys))
