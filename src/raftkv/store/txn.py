@@ -315,12 +315,12 @@ def _holds(store: KeyValueStore, guard: Compare) -> bool:
     if target in _NUMBERS and not guard.range_end:  # nearly all: the index knows
         place, read = _NUMBERS[target]
         return holds(store.numbers(guard.key)[place], read(guard) or 0)
-    rows = [
-        decode(KeyValue, row) for row in store.rows(store.row_ids(guard.key, guard.range_end, 0))
-    ]
+    row_ids = store.row_ids(guard.key, guard.range_end, 0)
+    # One at a time: the values of a range may be more than the memory holds.
+    rows = (decode(KeyValue, store.row(row_id)) for row_id in row_ids) if row_ids else None
     if target == CompareTarget.VALUE:
         # A value that does not exist equals nothing, not even the empty value (etcd's rule).
-        return bool(rows) and all(holds(row.value, guard.value or b"") for row in rows)
+        return rows is not None and all(holds(row.value, guard.value or b"") for row in rows)
     if target == CompareTarget.LEASE:
         return all(holds(row.lease, guard.lease or 0) for row in rows or (KeyValue(),))
     _, read = _NUMBERS[target]

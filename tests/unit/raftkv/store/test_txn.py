@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 from typing import Final
 
 import pytest
 
 from etcdwire.errors import DUPLICATE_KEY, TOO_MANY_OPS, RequestError
 from etcdwire.hot import encode_field
-from etcdwire.messages import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from etcdwire.messages import (
+    Compare,
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
 from raftkv.api.access import Caller
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
@@ -119,3 +127,18 @@ def test_each_level_of_a_transaction_may_have_all_operations() -> None:
     with pytest.raises(RequestError) as caught:
         check_txn(TxnRequest(success=[nested]), 3)
     assert caught.value == TOO_MANY_OPS
+
+
+def test_a_comparison_of_a_range_has_one_value_in_memory_at_a_time() -> None:
+    store, value = KeyValueStore(NoRows()), bytes(100_000)
+    store.begin()
+    for number in range(100):
+        store.put(b"k%d" % number, value, 0)
+    store.commit()
+    guard = Compare(target=CompareTarget.VERSION, key=b"k", version=1, range_end=b"l")
+    tracemalloc.start()
+    try:
+        assert apply_txn(store, TxnRequest([guard])) == (2, b"\x10\x01")
+        assert tracemalloc.get_traced_memory()[1] < 10 * len(value)
+    finally:
+        tracemalloc.stop()
