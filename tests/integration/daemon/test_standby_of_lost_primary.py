@@ -251,3 +251,56 @@ def test_a_stranger_among_the_endpoints_is_not_taken_over_from(
             stranger.kill()
             assert standby_command(standby, "promote") == 0
             assert client.lease_list() == (5,)
+
+
+def test_a_retired_primary_keeps_its_data_if_its_successor_has_lost_it(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as former, former.client() as client:
+        for number in range(20):
+            client.put("a", str(number))
+        with standby_of(former, tmp_path / "standby") as successor:
+            with successor.client() as there:
+                wait_equal(there, client)
+            assert standby_command(successor, "promote") == 0
+            former.kill()
+            lose_data(successor)
+            del successor.members[0].arguments[-2:]
+            successor.start_members()
+            with successor.client() as anew:
+                anew.put("heartbeat", "1")
+                # Not the URL that the successor advertises.
+                url = successor.endpoints[0].replace("127.0.0.1", "localhost")
+                former.members[0].arguments += ["--follow", url]
+                former.members[0].start()
+                wait_told(client, "no more than half")
+                assert standby_command(former, "promote", "--force") == 0
+                assert client.get("a") == b"19"
+                assert standby_command(former, "retire") == 0
+                wait_equal(client, anew)
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+def test_a_leader_with_the_former_addresses_does_not_go_back(engine: str, tmp_path: Path) -> None:
+    """Members get another ``--follow`` one after the other, and any of them may lead meanwhile."""
+    with ExitStack() as stack:
+        first = stack.enter_context(Cluster(engine, tmp_path))
+        second = stack.enter_context(standby_of(first, tmp_path / "second"))
+        third = stack.enter_context(standby_of(second, tmp_path / "third"))
+        oldest, client, newest = (stack.enter_context(c.client()) for c in (first, second, third))
+        oldest.put("a", "old")
+        wait_equal(client, oldest)
+        assert standby_command(second, "promote") == 0
+        client.put("a", "new")
+        wait_equal(newest, client)
+        assert standby_command(third, "promote") == 0
+        for primary in (third, first):
+            second.kill()
+            second.members[0].arguments[-1] = primary.endpoints[0]
+            second.members[0].start()
+            if primary is third:
+                newest.put("b", "1")
+                wait_equal(client, newest)
+        wait_told(client, "has retired: what is here stays")
+        assert client.get("a") == b"new"
+        for refusing in (oldest, client):
+            with pytest.raises(RequestError):
+                refusing.put("c", "1")

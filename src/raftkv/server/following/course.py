@@ -43,26 +43,35 @@ class Standing:
     """Of this revision; None where a compaction may have taken some of them."""
 
 
-def find_loss(standing: Standing, revision: int, endpoints: str) -> str:
-    """Why a primary at this revision is not to take the place of what is here; empty if it may.
+def find_loss(standing: Standing, header: m.ResponseHeader, endpoints: str) -> str:
+    """Why a primary that answers so is not to take the place of what is here; empty if it may.
 
     One that lost its data is empty only until a client writes. Who names none of the endpoints that
-    were followed last, or lets this cluster retire, gives its data up.
+    were followed last, or lets this cluster retire in nobody's favour, gives its data up. A successor
+    had all that is here, and may be reached at other URLs than it advertised.
     """
+    state, revision = standing.state, header.revision
     if revision <= 1 < standing.revision:
         return "the primary is empty, and may have lost its data: what is here stays"
-    is_as_before = not set(standing.state.other.split(",")).isdisjoint(endpoints.split(","))
-    if (
-        standing.state.phase == Phase.FOLLOWING
-        and is_as_before
-        and 2 * revision <= standing.revision
-    ):
+    is_as_before = not set(state.other.split(",")).isdisjoint(endpoints.split(","))
+    if state.phase == Phase.RETIRED:
+        had_all = is_as_before or header.cluster_id == state.source_id != 0
+    else:
+        had_all = is_as_before and state.phase == Phase.FOLLOWING
+    if had_all and 2 * revision <= standing.revision:
         return (
             "the primary has no more than half of the revisions that are here, and may have lost its "
             "data: what is here stays. `standby promote --force` lets this cluster take over; "
             "`standby retire` after that gives its data up for the primary's"
         )
     return ""
+
+
+def may_go_back(standing: Standing, header: m.ResponseHeader) -> bool:
+    """Whether a copy of who answers so may be older than a complete one that is here."""
+    state = standing.state
+    is_ahead = header.cluster_id == state.source_id and header.revision >= standing.revision
+    return state.phase == Phase.FOLLOWING and not is_ahead
 
 
 class Course:

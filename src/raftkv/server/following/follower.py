@@ -23,7 +23,14 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.server.following.backlog import Backlog
 from raftkv.server.following.calls import takes_writes
-from raftkv.server.following.course import Copy, Course, NewCopyNeeded, Standing, find_loss
+from raftkv.server.following.course import (
+    Copy,
+    Course,
+    NewCopyNeeded,
+    Standing,
+    find_loss,
+    may_go_back,
+)
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, Proposals, ask_loop
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
@@ -36,6 +43,10 @@ DATA_LOST: Final = (
     "the primary retired for this cluster, which has no data any more: restore a snapshot here, or let "
     "the old data take writes again there: with `raftkvctl standby promote --force`, or for an etcd "
     "`etcdctl alarm disarm`"
+)
+FORMER_PRIMARY: Final = (
+    "the cluster that --follow names on this member has retired: what is here stays. Give all members "
+    "the URLs of the cluster that took over"
 )
 _LOG: Final = logging.getLogger("raftkv.following")
 
@@ -143,10 +154,12 @@ class Follower(threading.Thread):
             NotAppliedError: says why not.
         """
         source = self._source
-        loss = find_loss(standing, header.revision, ",".join(self._settings.endpoints))
+        loss = find_loss(standing, header, ",".join(self._settings.endpoints))
         if loss:
             source.client.next_endpoint()  # perhaps only this member began anew
             raise NotAppliedError(loss)
+        if may_go_back(standing, header) and source.has_retired():
+            raise NotAppliedError(FORMER_PRIMARY)
         if standing.state.phase == Phase.RETIRED and not takes_writes(source.client):
             raise NotAppliedError("the cluster to follow takes no writes itself yet")
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(

@@ -126,6 +126,13 @@ class Source:
         if connection is not None:
             connection.interrupt()
 
+    def has_retired(self) -> bool:
+        """Whether the primary stopped writing in favour of any cluster, or of none."""
+        status = read_status(self.client)
+        if status is not None:
+            return status.phase == "retired"
+        return any(etcd_stop.is_mark(stop.member_id) for stop in etcd_stop.list_stops(self.client))
+
     def has_retired_for(self, cluster_id: int) -> bool:
         """Whether the primary stopped writing in favour of a cluster."""
         status = read_status(self.client)

@@ -11,7 +11,7 @@ from etcdwire.hot import encode_key_value, encode_tombstone
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyState
-from raftkv.server.following.course import Course, NewCopyNeeded, Standing, find_loss
+from raftkv.server.following.course import Course, NewCopyNeeded, Standing, find_loss, may_go_back
 
 SOURCE = 7
 
@@ -73,12 +73,32 @@ def test_a_revision_of_many_rows_is_compared_in_linear_time() -> None:
     assert time.process_time() - began < 2, "60,000 times 60,000 comparisons take a minute"
 
 
+def at(revision: int, cluster_id: int = SOURCE) -> ResponseHeader:
+    return ResponseHeader(cluster_id, revision=revision)
+
+
 def test_a_primary_that_lost_most_revisions_is_copied_only_on_request() -> None:
     following = Standing(StandbyState(Phase.FOLLOWING, other="http://p"), 100)
-    assert "half" in find_loss(following, 50, "http://p")
-    assert not find_loss(following, 51, "http://p")
-    assert "half" in find_loss(following, 50, "http://added,http://p")
-    assert not find_loss(following, 2, "http://another")
-    retired = Standing(StandbyState(Phase.RETIRED, other="http://p"), 100)
-    assert not find_loss(retired, 2, "http://p")
-    assert "empty" in find_loss(retired, 1, "http://another")
+    assert "half" in find_loss(following, at(50), "http://p")
+    assert not find_loss(following, at(51), "http://p")
+    assert "half" in find_loss(following, at(50), "http://added,http://p")
+    assert not find_loss(following, at(2), "http://another")
+    given_up = Standing(StandbyState(Phase.RETIRED), 100)
+    assert not find_loss(given_up, at(2), "http://p")
+    assert "empty" in find_loss(given_up, at(1), "http://another")
+
+
+def test_a_successor_is_known_by_its_urls_or_its_id() -> None:
+    retired = Standing(StandbyState(Phase.RETIRED, other="http://p", source_id=SOURCE), 100)
+    assert "half" in find_loss(retired, at(50, SOURCE + 1), "http://p")
+    assert "half" in find_loss(retired, at(50), "http://balancer")
+    assert not find_loss(retired, at(51), "http://p")
+    assert not find_loss(retired, at(2, SOURCE + 1), "http://another")
+
+
+def test_only_the_primary_further_on_is_surely_no_step_back() -> None:
+    following = Standing(StandbyState(Phase.FOLLOWING, source_id=SOURCE), 100)
+    assert not may_go_back(following, at(100))
+    assert may_go_back(following, at(99))
+    assert may_go_back(following, at(200, SOURCE + 1))
+    assert not may_go_back(Standing(StandbyState(Phase.COPYING), 100), at(99))
