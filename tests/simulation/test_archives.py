@@ -24,6 +24,7 @@ from etcdwire.changes.segments import SegmentBuilder, Span, parse_name
 from kvclient.archive import ArchiveError, chain, collector, folder
 from kvclient.archive.collector import SILENT_S, Collector, Look
 from kvclient.archive.folder import History
+from kvclient.archive.phases import GUESSED_S
 from raftkvctl.past.archived import Continuation
 
 SEEDS = 400 if os.environ.get("RAFTKV_LONG") else 60
@@ -121,11 +122,15 @@ class World:
         collector = archiver.collector
         if collector is not None and not archiver.is_cut_off:
             collector.see(CLUSTER, Look(self.revision, self.now, self.now, self.now))
-            self.ask_for_leases(collector)
+            self.ask_for_leases(collector, may_guess=self.lease_chance.random() < 0.3)
 
-    def ask_for_leases(self, collector: Collector) -> None:
-        asked = collector.list_new_leases()
-        collector.learn({i: self.leases[i] for i in asked if i in self.leases})
+    def ask_for_leases(self, collector: Collector, *, may_guess: bool = False) -> None:
+        """A standby guesses at first."""
+        times = {i: self.leases[i] for i in collector.list_new_leases() if i in self.leases}
+        if may_guess:
+            collector.learn(dict.fromkeys(times, GUESSED_S), times)
+        else:
+            collector.learn(times)
 
     def deliver(self) -> None:
         """Some whole revisions in one answer."""
@@ -319,6 +324,11 @@ def trust_the_last_segment(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
+def trust_a_guess(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What a standby says of a lease at first is not asked again."""
+    monkeypatch.setattr(collector, "ASKS_MAX", 1)
+
+
 @pytest.mark.parametrize(
     "plant",
     [
@@ -329,6 +339,7 @@ def trust_the_last_segment(monkeypatch: pytest.MonkeyPatch) -> None:
         forget_what_waited,
         end_at_gaps,
         trust_the_last_segment,
+        trust_a_guess,
     ],
 )
 def test_planted_bugs_are_found(

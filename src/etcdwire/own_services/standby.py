@@ -58,6 +58,21 @@ class ChangesResponse(Message):
 
 
 @changeable
+class GrantsRequest(Message):
+    """Of which leases."""
+
+    leases: list[int] = of(1, "repeated int64")
+
+
+@changeable
+class GrantsResponse(Message):
+    """``seconds``: what each lease was granted for, in the order of the request; 0 if it has ended."""
+
+    header: ResponseHeader | None = of(1, "ResponseHeader")
+    seconds: list[int] = of(2, "repeated int64")
+
+
+@changeable
 class PromoteRequest(Message):
     """``force``: with what there is, without asking the primary."""
 

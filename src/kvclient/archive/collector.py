@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import Final, NamedTuple
 
@@ -26,6 +26,8 @@ LOOKS_MAX: Final = 10_000
 """The archiver may be hours behind. What came up before the oldest look was made at an unknown time."""
 SEGMENT_BYTES: Final = 16 << 20
 """Of rows, before compression: a segment that reaches this does not wait."""
+ASKS_MAX: Final = 10
+"""For a lease of which a standby may not know the time yet. It asks its primary every second."""
 
 REMEDY: Final = "it was restored, or lost changes; use another folder from now on"
 
@@ -59,7 +61,8 @@ class Collector:
     _leases: dict[int, int] = field(default_factory=dict)
     """Those of the last segment and of this one: some may have ended before they are asked for again."""
     _named: set[int] = field(default_factory=set)
-    _unasked: set[int] = field(default_factory=set)
+    _unasked: dict[int, int] = field(default_factory=dict)
+    """Leases whose time is not known for sure, and how many more answers to wait for at most."""
     _looks: deque[Look] = field(default_factory=lambda: deque(maxlen=LOOKS_MAX))
     """Those that showed revisions which were not taken yet."""
     _before: Look | None = None
@@ -126,7 +129,7 @@ class Collector:
             self.second = max(self.second, seen.second)
             builder.add(part, self.second, is_late=not self._knows_time(seen))
         self._named |= leases
-        self._unasked |= leases
+        self._unasked |= dict.fromkeys(leases, ASKS_MAX)
         self.next_revision = last + 1
         self.newest = rows
         self._builder = builder
@@ -173,17 +176,22 @@ class Collector:
         """
         return sorted(self._unasked)
 
-    def learn(self, granted_s: Mapping[int, int]) -> None:
-        """Take the answer for all of ``list_new_leases``; those that have ended are missing."""
+    def learn(self, granted_s: Mapping[int, int], unsure: Iterable[int] = ()) -> None:
+        """Take the answer for all of ``list_new_leases``; those that have ended are missing, and
+        those that are ``unsure`` are asked for again.
+        """
         times = {lease: granted_s.get(lease, 0) for lease in self._unasked}
         self._leases = join_leases(self._leases, times)
-        self._unasked = set()
+        self._unasked = {lease: left for lease in unsure if (left := self._unasked[lease] - 1)}
 
     def cut(self) -> tuple[str, bytes] | None:
-        """Finish the segment: name and bytes; nothing if it is empty."""
+        """Finish the segment: name and bytes; nothing if it is empty.
+
+        The next one tells again of the leases that still wait for an answer.
+        """
         if self._builder is None:
             return None
         self._leases = {lease: self._leases.get(lease, 0) for lease in self._named}
-        self._named, self._unasked = set(), set()
+        self._named = set(self._unasked)
         builder, self._builder = self._builder, None
         return name_segment(builder.first, builder.last), builder.finish(self._leases)

@@ -15,10 +15,10 @@ from etcdwire.changes.rows import Row, lease_of, revision_of, rows_of
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError
+from kvclient.archive.phases import read_grants, read_part
 from kvclient.archive.sparing import spare_leader
 from kvclient.client import Client
 from kvclient.errors import KvClientError, RequestError, Unavailable
-from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import CompactedError, Cursor, Watch
 
 ALL_KEYS: Final = b"\0"
@@ -40,6 +40,19 @@ def look_at(client: Client) -> tuple[int, Look]:
     header = client.range(m.RangeRequest(ALL_KEYS, count_only=True)).header
     assert header is not None, "every answer has one"
     return header.cluster_id, Look(header.revision, asked_s, time.monotonic(), int(time.time()))
+
+
+def look_at_any(client: Client) -> tuple[int, Look, RequestError | None]:
+    """The same, also of a cluster that has retired: then with its refusal, which says who took over."""
+    asked_s = time.monotonic()
+    try:
+        return *look_at(client), None
+    except RequestError as error:
+        part = read_part(client)
+        if part.phase != "retired" or part.header is None:
+            raise
+        look = Look(part.header.revision, asked_s, time.monotonic(), int(time.time()))
+        return part.header.cluster_id, look, error
 
 
 class RowCursor(Cursor):
@@ -144,7 +157,8 @@ class Following:
 
         Raises:
             ArchiveError: the cluster is not the one that the archive is of.
-            KvClientError: the cluster does not answer at the beginning, or refuses.
+            KvClientError: the cluster does not answer at the beginning, or refuses; or it has retired,
+                and its last change is kept.
         """
         self._look()
         try:
@@ -171,14 +185,17 @@ class Following:
     def _look(self) -> None:
         """Ask for what changes do not say: when they were there, and how long leases are granted for."""
         self._looked_s = time.monotonic()
-        self._collector.see(*look_at(self._client))
+        cluster_id, look, retirement = look_at_any(self._client)
+        self._collector.see(cluster_id, look)
         self._ask_for_leases()
+        if retirement is not None and self._collector.next_revision > look.revision:
+            raise retirement
 
     def _ask_for_leases(self) -> None:
         asked = self._collector.list_new_leases()
         if asked:
             with contextlib.suppress(KvClientError):  # the changes are to be kept all the same
-                self._collector.learn(read_lease_times(self._client, asked))
+                self._collector.learn(*read_grants(self._client, asked))
 
     def _measure_wait(self) -> float:
         """Seconds until the segment is to be finished, at most a pause."""

@@ -255,6 +255,14 @@ UNARY: Final = (
         Level.ROOT,
     ),
     Unary(
+        ms.SERVICE + b"Grants",
+        ms.GrantsRequest,
+        ms.GrantsResponse,
+        v3_standby.grants,
+        "",
+        Level.ROOT,
+    ),
+    Unary(
         ms.SERVICE + b"Promote",
         ms.PromoteRequest,
         ms.PromoteResponse,

@@ -17,7 +17,7 @@ from etcdwire.changes.segments import Span
 from kvclient import Client
 from kvclient.archive.collector import Collector
 from kvclient.archive.folder import drop_partial, read_end, write_segment
-from kvclient.archive.following import Following, look_at
+from kvclient.archive.following import Following, look_at_any
 from kvclient.archive.verification import verify
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -165,7 +165,7 @@ def _begin(client: Client, folder: Path, revision: int) -> Collector:
     """Go on where the folder ends; an empty one begins now."""
     drop_partial(folder)
     end = read_end(folder)
-    cluster_id, look = look_at(client)
+    cluster_id, look, _ = look_at_any(client)
     if revision > look.revision + 1:
         raise UsageError(f"--rev={revision} is in the future: the last one is {look.revision}")
     if end is None:

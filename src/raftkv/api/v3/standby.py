@@ -26,6 +26,8 @@ from etcdwire.own_services.standby import (
     LEADER_ONLY,
     ChangesRequest,
     ChangesResponse,
+    GrantsRequest,
+    GrantsResponse,
     HandOverRequest,
     HandOverResponse,
     PromoteRequest,
@@ -145,6 +147,20 @@ def _take_revisions(history: Iterator[Row]) -> list[Row]:
         rows.append(row)
         size += len(row[1])
     return rows
+
+
+def grants(host: Host, call: Call, data: bytes) -> None:
+    """What leases were granted for, as this member has it.
+
+    That belongs to the changes that name them, so a cluster also tells after it has retired.
+    """
+    asked, machine = decode_request(GrantsRequest, data).leases, host.machine
+    if machine.kv.refusal is not None:
+        call.fail(machine.kv.refusal)
+        return
+    found = map(machine.lessor.leases.get, asked)
+    seconds = [lease.granted_s if lease is not None else 0 for lease in found]
+    call.ok(encode(GrantsResponse(_header(host), seconds)))
 
 
 def promote(host: Host, call: Call, data: bytes) -> None:

@@ -8,12 +8,16 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.changes import rows as change_rows
+from etcdwire.changes.rows import rows_of
+from etcdwire.changes.segments import decode_segment
 from etcdwire.hot import encode_tombstone
 from etcdwire.protobuf import encode
 from kvclient.archive import ArchiveError
-from kvclient.archive.collector import Collector
+from kvclient.archive.collector import ASKS_MAX, Collector
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.following import RowCursor
+from kvclient.archive.phases import GUESSED_S
+from raftkv.lease.lessor import UNKNOWN_TTL_S
 
 
 def test_more_changes_than_can_be_numbered_end_it_with_the_remedy(
@@ -36,3 +40,26 @@ def test_a_large_revision_that_comes_again_is_compared_in_linear_time() -> None:
     with pytest.raises(DivergedError, match="another revision 5"):
         cursor.take_rows([*rows[:-1], (rows[-1][0], encode_tombstone(b"other", 5))], set())
     assert time.process_time() - began < 2, "60,000 times 60,000 comparisons take a minute"
+
+
+def test_a_lease_without_an_answer_is_told_of_in_the_next_segment() -> None:
+    collector = Collector(2)
+    told = []
+    for revision, leases in ((2, {5}), (3, set()), (4, set())):
+        event = m.Event(kv=m.KeyValue(b"k", 2, revision, revision - 1))
+        collector.take(list(rows_of([event])), leases, 0, 0)
+        segment = collector.cut()
+        assert segment is not None
+        told.append(decode_segment(segment[1]).leases)
+        collector.learn(dict.fromkeys(collector.list_new_leases(), 900))
+    assert told == [{5: 0}, {5: 900}, {}]
+
+
+def test_a_standby_is_not_asked_for_ever_for_a_lease_that_has_the_guessed_time() -> None:
+    assert GUESSED_S == UNKNOWN_TTL_S
+    collector = Collector(2)
+    collector.take(list(rows_of([m.Event(kv=m.KeyValue(b"k", 2, 2, 1))])), {5}, 0, 0)
+    for _ in range(ASKS_MAX):
+        assert collector.list_new_leases() == [5]
+        collector.learn({5: GUESSED_S}, [5])
+    assert not collector.list_new_leases()

@@ -1,0 +1,43 @@
+"""What an archiver asks of a cluster that takes no writes: a standby, or a primary that has retired."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from etcdwire.own_services import standby as m
+from kvclient.errors import RequestError
+from kvclient.methods.lease_times import read_lease_times
+
+if TYPE_CHECKING:
+    from kvclient.client import Client
+
+GUESSED_S: Final = 60
+"""What a standby says of a lease that it has seen on a key, until its primary has told it more."""
+
+
+def read_part(client: Client) -> m.StandbyStatusResponse:
+    """Whether a cluster follows or has retired; no phase where it does not say, as etcd."""
+    path, request = m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest()
+    try:
+        return client.call(path, request, m.StandbyStatusResponse)
+    except RequestError:
+        return m.StandbyStatusResponse()
+
+
+def read_grants(client: Client, lease_ids: Sequence[int]) -> tuple[dict[int, int], list[int]]:
+    """Seconds by lease, without those that have ended; and the leases of which that may be a guess.
+
+    Raises:
+        RequestError, Unavailable: see ``Client.call``.
+    """
+    try:
+        times = read_lease_times(client, lease_ids)
+    except RequestError:
+        if read_part(client).phase != "retired":
+            raise
+        request = m.GrantsRequest(list(lease_ids))
+        seconds = client.call(m.SERVICE + b"Grants", request, m.GrantsResponse).seconds
+        return {lease: time for lease, time in zip(lease_ids, seconds, strict=True) if time}, []
+    unsure = [lease for lease, time in times.items() if time == GUESSED_S]
+    return times, unsure if unsure and read_part(client).phase == "following" else []
