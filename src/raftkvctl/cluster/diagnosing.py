@@ -6,6 +6,7 @@ import argparse
 import re
 import sys
 import time
+from collections.abc import Sequence
 from datetime import datetime, timezone
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ from raftkvctl.options import Options, UsageError, connect
 
 AROUND_MS: Final = 300_000
 """``--at`` looks so far before and after."""
+DAY_MS: Final = 86_400_000
 NOT_KNOWN: Final = (
     "Nobody knows: members note every 5 seconds how they are, and keep that for a day."
 )
@@ -82,12 +84,19 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
     for problem in problems:
         print("\n".join(describe(problem, _clock)))
     if not problems:
-        times = [sample.ended_ms for member in members for sample in member.samples]
-        known = [at_ms for at_ms in times if first_ms < at_ms <= last_ms]
+        known = list_known(members, first_ms, last_ms, now_ms)
         began = f"between {_clock(min(known))} and {_clock(max(known))}" if known else ""
         what = "Nothing else unusual" if missing else "Nothing unusual"
         print(f"{what} {began}." if known else NOT_KNOWN)
     return 0
+
+
+def list_known(
+    members: Sequence[MemberHistory], first_ms: int, last_ms: int, now_ms: int
+) -> list[int]:
+    """When samples of a span ended. Of earlier days only a few are left, which vouch for nothing."""
+    times = (sample.ended_ms for member in members for sample in member.samples)
+    return [at_ms for at_ms in times if max(first_ms, now_ms - DAY_MS) < at_ms <= last_ms]
 
 
 def find_span(since: str, at: str, now_ms: int) -> tuple[int, int]:

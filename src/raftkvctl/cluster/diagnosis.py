@@ -305,6 +305,8 @@ def _join(member: MemberHistory, names: Mapping[int, str]) -> list[Problem]:
             place = (cause, other)
             problem = open_ones.get(place)
             began_ms = sample.ended_ms - sample.interval_ms
+            if cause is RESTART and former is not None:  # it lasted while nothing was noted
+                began_ms = min(began_ms, former.ended_ms)
             if problem is None or began_ms - problem.ended_ms > GAP_MS:
                 problem = Problem(cause, member.name, other, began_ms, 0, evidence, worst)
                 open_ones[place] = problem
@@ -337,7 +339,7 @@ def _look(
         yield CLOCK, "", f"by {sample.clock_jump_ms / 1000:+.1f} s", abs(sample.clock_jump_ms)
     if former is not None and sample.uptime_ms <= sample.interval_ms:  # the first of a run
         away_s = (sample.ended_ms - sample.uptime_ms - former.ended_ms) / 1000
-        yield RESTART, "", f"it was away for {max(away_s, 0):.0f} s", 1
+        yield RESTART, "", f"it was away for {max(away_s, 0):.0f} s", away_s
     if former is not None and not (sample.leader_id or former.leader_id):
         yield NO_LEADER, "", "for longer than an election takes", 1
     is_slow = sample.sync_mean_us >= SLOW_SYNC_US or sample.sync_longest_us >= LONG_SYNC_US

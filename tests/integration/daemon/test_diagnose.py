@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import resource
+import shutil
 import signal
 import socket
 import subprocess
@@ -18,7 +19,12 @@ from pathlib import Path
 
 import pytest
 
-from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
+from etcdwire.own_services.samples import (
+    SAMPLES_PATH,
+    MemberSample,
+    SamplesRequest,
+    SamplesResponse,
+)
 from kvclient import Client, KvClientError
 from kvclient.watches import WATCH_PATH, Cursor
 from raftkv.server.samples.recorder import INTERVAL_S
@@ -87,6 +93,23 @@ def test_a_member_that_is_down_has_its_name(tmp_path: Path, capsys: Output) -> N
             6 * INTERVAL_S,
             "m0 could not reach m1",
         )
+
+
+@pytest.mark.skipif(shutil.which("strace") is None, reason="no strace here")
+def test_one_long_sync_is_noted_among_many_short_ones(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+
+        def read_samples() -> list[MemberSample]:
+            return client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse).samples
+
+        wait_for(read_samples, 4 * INTERVAL_S, "an interval begins")
+        with syncs_with("delay_enter=700000", cluster.members[0], tmp_path / "strace.log"):
+            client.put("k", "1")
+        count = len(read_samples())
+        while len(read_samples()) == count:
+            for _ in range(20):
+                client.put("k", "1")
+        assert max(sample.sync_longest_us for sample in read_samples()) >= 700_000
 
 
 @contextmanager

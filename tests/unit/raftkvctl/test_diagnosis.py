@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
-from raftkvctl.cluster.diagnosing import find_span
+from raftkvctl.cluster.diagnosing import DAY_MS, find_span, list_known
 from raftkvctl.cluster.diagnosis import MemberHistory, compare_clocks, describe, find_problems
 from raftkvctl.options import UsageError
 
@@ -115,6 +115,14 @@ def test_a_restart_tells_how_long_the_member_was_away() -> None:
     (problem,) = find_problems(members)
     assert problem.title == "m1 was restarted"
     assert problem.evidence == "it was away for 60 s"
+    assert problem.began_ms == members[0].samples[11].ended_ms, "--at finds it within that time"
+
+
+def test_what_is_left_of_earlier_days_vouches_for_nothing() -> None:
+    members = cluster()
+    last_ms = members[0].samples[-1].ended_ms
+    assert list_known(members, 0, last_ms, last_ms + DAY_MS - 1)
+    assert not list_known(members, 0, last_ms, last_ms + DAY_MS)
 
 
 def test_what_all_members_note_is_told_once() -> None:

@@ -34,7 +34,7 @@ _LOG: Final = logging.getLogger("raftkv")
 class Histogram:
     """Observations in buckets, as Prometheus wants them."""
 
-    __slots__ = ("bounds", "counts", "longest", "total")
+    __slots__ = ("bounds", "counts", "longest", "peak", "total")
 
     def __init__(self, bounds: tuple[float, ...] = DISK_BUCKETS_S) -> None:
         self.bounds = bounds
@@ -43,11 +43,15 @@ class Histogram:
         self.total = 0.0
         self.longest = 0.0
         """The largest value since a reader has set this to 0."""
+        self.peak = 0.0
+        """The same for the member's own samples."""
 
     def observe(self, value: float) -> None:
         """Count one value."""
         if value > self.longest:
             self.longest = value
+        if value > self.peak:
+            self.peak = value
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import re
+from dataclasses import field
 from pathlib import Path
 from typing import Final
 
@@ -29,8 +30,13 @@ class MachineCounters:
     cpu_waiting_us: int = 0
     disk_waiting_us: int = 0
     memory_waiting_us: int = 0
-    core_wait_us: int = 0
-    """In which threads of this process could run, and had no core: one may keep the others waiting."""
+    core_waits_us: dict[str, int] = field(default_factory=dict)
+    """In which each thread of this process could run, and had no core: one may keep the others waiting."""
+
+    def measure_core_wait_us(self, former: MachineCounters) -> int:
+        """How long threads have waited since. One that has ended takes its count with it."""
+        before = former.core_waits_us
+        return sum(max(us - before.get(name, 0), 0) for name, us in self.core_waits_us.items())
 
 
 def read_counters(
@@ -46,7 +52,7 @@ def read_counters(
         ticks = [int(text) for text in _read(stat).split("\n", 1)[0].split()[1:9]] or ticks
     cpu, disk, memory = (_read_waiting(pressure / name) for name in ("cpu", "io", "memory"))
     stolen = ticks[7] if len(ticks) > 7 else 0
-    return MachineCounters(sum(ticks), stolen, cpu, disk, memory, _read_core_wait(threads))
+    return MachineCounters(sum(ticks), stolen, cpu, disk, memory, _read_core_waits(threads))
 
 
 def _read(file: Path) -> str:
@@ -59,10 +65,10 @@ def _read(file: Path) -> str:
         return ""
 
 
-def _read_core_wait(threads: Path) -> int:
+def _read_core_waits(threads: Path) -> dict[str, int]:
     """Linux' statistics of a thread: nanoseconds on a core, nanoseconds of waiting for one, turns."""
-    texts = (_read(thread / "schedstat").split() for thread in threads.glob("*"))
-    return sum(int(words[1]) for words in texts if len(words) > 1) // 1000
+    texts = {thread.name: _read(thread / "schedstat").split() for thread in threads.glob("*")}
+    return {name: int(words[1]) // 1000 for name, words in texts.items() if len(words) > 1}
 
 
 def _read_waiting(file: Path) -> int:

@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol
 
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.api.host import Host
+from raftkv.api.measures.figures import Histogram
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkv.server.samples.times import RevisionTimes
@@ -143,7 +144,6 @@ class Recorder:
         self._former = counts
         seconds = max(now_s - self._taken_s, 0.001)
         syncs = counts.syncs - former.syncs
-        latest = list(figures.log_syncs)[-syncs:] if syncs else []
         jump_ms = int((counts.clock_offset_s - former.clock_offset_s) * 1000)
         calls = sorted(
             ((n - former.calls.get(path, 0), path) for path, n in counts.calls.items()),
@@ -165,7 +165,7 @@ class Recorder:
             failed=counts.failed - former.failed,
             syncs=syncs,
             sync_mean_us=int((counts.sync_s - former.sync_s) / syncs * 1e6) if syncs else 0,
-            sync_longest_us=int(max(latest, default=0.0) * 1e6),
+            sync_longest_us=_take_peak_us(figures.log_sync),
             lag_us=int(self._lag_s * 1e6),
             collection_us=int(self._collection_s * 1e6),
             cpu_own=int((counts.cpu_s - former.cpu_s) / seconds * 1000),
@@ -189,8 +189,8 @@ class Recorder:
             is_corrupt=host.machine.alarms.is_corrupt,
             connections=counts.accepted - former.accepted,
             connections_delayed=counts.delayed - former.delayed,
-            core_wait=1 + share(machine.core_wait_us, machine_before.core_wait_us)
-            if machine.core_wait_us
+            core_wait=1 + share(machine.measure_core_wait_us(machine_before), 0)
+            if any(machine.core_waits_us.values())
             else 0,
             writes=max(counts.writes - former.writes, 0),
         )
@@ -205,9 +205,15 @@ class Recorder:
             trips = [s for at, s in (peer.samples if peer is not None else ()) if at >= since_s]
             trouble = self._host.peer_trouble(member_id)[:TROUBLE_CHARS]
             mean_us = int(sum(trips) / len(trips) * 1e6) if trips else 0
-            longest_us = int(max(trips, default=0.0) * 1e6)
+            longest_us = _take_peak_us(peer.round_trip) if peer is not None else 0
             found.append(PeerSample(member_id, mean_us, longest_us, trouble))
         return found
+
+
+def _take_peak_us(durations: Histogram) -> int:
+    """The longest since the last sample. Of the latest ones a busy member keeps too few for that."""
+    peak_s, durations.peak = durations.peak, 0.0
+    return int(peak_s * 1e6)
 
 
 def count_writes(host: Host) -> int:

@@ -1,7 +1,8 @@
 """Files of fixed size, and in one of them the samples of the last day.
 
 A sample's slot follows from its time, so nothing else has to be written, and a restart goes on by
-itself. A slot is length u16, CRC u32 and the sample; what is torn or older than a day is no sample.
+itself. A slot is length u16, CRC u32 and the sample; what is torn is no sample. A slot that a
+day skips keeps an older one.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ import resource
 import pytest
 
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
-from raftkv.server.samples.machine import NoFilesError, read_counters
+from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
 from raftkv.server.samples.ring import DAY_MS, SLOT_BYTES, SampleRing, pack, unpack
 
 STEP_MS = 60_000
@@ -53,6 +53,18 @@ def test_what_does_not_fit_is_left_out() -> None:
 def test_a_kernel_that_tells_nothing(tmp_path) -> None:
     counters = read_counters(tmp_path, tmp_path / "stat")
     assert (counters.cpu_ticks, counters.memory_waiting_us) == (0, 0)
+
+
+def test_a_thread_that_ends_hides_no_other_one_s_waiting(tmp_path) -> None:
+    def read(**waits_ms: int) -> MachineCounters:
+        threads = tmp_path / str(len(waits_ms))
+        for name, wait_ms in waits_ms.items():
+            (threads / name).mkdir(parents=True)
+            (threads / name / "schedstat").write_text(f"1 {wait_ms * 10**6} 1")
+        return read_counters(tmp_path, tmp_path / "stat", threads)
+
+    former = read(loop=100, follower=60_000, log=7)
+    assert read(loop=2100, new=5).measure_core_wait_us(former) == 2_005_000
 
 
 def test_a_process_without_descriptors_is_told_from_a_silent_kernel() -> None:
