@@ -373,6 +373,7 @@ def test_going_on_after_a_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> N
         if standing.state.phase != Phase.FOLLOWING:
             raise NewCopyNeeded
         self._number = standing.state.number
+        self._endpoints = ""
         self._source_id = standing.state.source_id
         self._last_rows = frozenset()
         self.revision = standing.revision

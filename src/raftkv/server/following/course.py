@@ -46,19 +46,20 @@ class Standing:
 def find_loss(standing: Standing, header: m.ResponseHeader, endpoints: str) -> str:
     """Why a primary that answers so is not to take the place of what is here; empty if it may.
 
-    One that lost its data is empty only until a client writes. Who names none of the endpoints that
-    were followed last, or lets this cluster retire in nobody's favour, gives its data up. A successor
-    had all that is here, and may be reached at other URLs than it advertised.
+    One that lost its data is empty only until a client writes. A primary, or the successor of a
+    retired one, had all that is here: it is known by one of its endpoints or by its ID. Who names
+    another cluster, or lets this one retire in nobody's favour, gives its data up.
     """
     state, revision = standing.state, header.revision
     if revision <= 1 < standing.revision:
         return "the primary is empty, and may have lost its data: what is here stays"
     is_as_before = not set(state.other.split(",")).isdisjoint(endpoints.split(","))
-    if state.phase == Phase.RETIRED:
-        had_all = is_as_before or header.cluster_id == state.source_id != 0
-    else:
-        had_all = is_as_before and state.phase == Phase.FOLLOWING
-    if had_all and 2 * revision <= standing.revision:
+    had_all = is_as_before or header.cluster_id == state.source_id != 0
+    if (
+        state.phase in (Phase.FOLLOWING, Phase.RETIRED)
+        and had_all
+        and 2 * revision <= standing.revision
+    ):
         return (
             "the primary has no more than half of the revisions that are here, and may have lost its "
             "data: what is here stays. `standby promote --force` lets this cluster take over; "
@@ -82,6 +83,7 @@ class Course:
         standing: Standing,
         header: m.ResponseHeader,
         has_compacted: Callable[[int], bool] = lambda _: True,
+        endpoints: str = "",
     ) -> None:
         """Decide where to begin.
 
@@ -89,6 +91,8 @@ class Course:
             standing: what is here.
             header: of a linearizable read of the primary.
             has_compacted: whether the primary has compacted a revision.
+            endpoints: where it is reached. Each command says so: a member that ran a former version
+                when they changed has missed that, and ``find_loss`` asks for it once that one leads.
 
         Raises:
             NewCopyNeeded: it is another cluster, or was set back.
@@ -109,6 +113,7 @@ class Course:
                 f"the primary still has revision {before}, which is compacted here: it was restored"
             )
         self._number = state.number
+        self._endpoints = endpoints
         self._source_id = state.source_id
         self._last_rows = frozenset(standing.last_rows or ())
         self.revision = standing.revision
@@ -137,7 +142,11 @@ class Course:
             raise NewCopyNeeded(f"the primary lacks revision {self.revision + 1}: it was restored")
         for piece in split_revisions(rows):
             command = StandbyCommand(
-                StandbyOp.ROWS, self._number, after=self.revision, rows=encode_rows(piece)
+                StandbyOp.ROWS,
+                self._number,
+                self._endpoints,
+                after=self.revision,
+                rows=encode_rows(piece),
             )
             self.revision = revision_of(piece[-1])
             yield encode_standby(command)

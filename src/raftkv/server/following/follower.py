@@ -60,7 +60,7 @@ class Follower(threading.Thread):
         """``spool``: where a snapshot of the primary may lie for a while."""
         super().__init__(name="raftkv-follow", daemon=True)
         self._host = host
-        self._settings = settings
+        self._endpoints = ",".join(settings.endpoints)
         self._spool = spool
         self._progress = progress
         self._is_over = threading.Event()
@@ -111,7 +111,7 @@ class Follower(threading.Thread):
         if self._is_over.is_set():
             return
         if text != self._progress.error:
-            _LOG.warning("following %s: %s", ",".join(self._settings.endpoints), text)
+            _LOG.warning("following %s: %s", self._endpoints, text)
         self._progress.error = text
 
     def _follow(self) -> None:
@@ -125,7 +125,7 @@ class Follower(threading.Thread):
         spare_leader(source.client)
         header = source.read_header()
         try:
-            course = Course(standing, header, source.has_compacted)
+            course = Course(standing, header, source.has_compacted, self._endpoints)
             self._note_endpoints(standing.state)
             with self._read_ahead(header, course.start_revision) as backlog:
                 self._take(course, backlog)
@@ -140,10 +140,9 @@ class Follower(threading.Thread):
 
     def _note_endpoints(self, state: StandbyState) -> None:
         """Replicate where the primary is reached, if that has changed: ``find_loss`` asks for it."""
-        name = ",".join(self._settings.endpoints)
-        if name != state.other:
+        if self._endpoints != state.other:
             proposals = Proposals(self._host, term=self._term)
-            command = StandbyCommand(StandbyOp.ROWS, state.number, other=name)
+            command = StandbyCommand(StandbyOp.ROWS, state.number, other=self._endpoints)
             proposals.submit(encode_standby(command))
             proposals.finish()
 
@@ -154,7 +153,7 @@ class Follower(threading.Thread):
             NotAppliedError: says why not.
         """
         source = self._source
-        loss = find_loss(standing, header, ",".join(self._settings.endpoints))
+        loss = find_loss(standing, header, self._endpoints)
         if loss:
             source.client.next_endpoint()  # perhaps only this member began anew
             raise NotAppliedError(loss)
@@ -200,14 +199,13 @@ class Follower(threading.Thread):
     def _begin(self, source_id: int) -> StandbyState:
         """Forget all keys, so that a copy can begin."""
         proposals = Proposals(self._host, term=self._term)
-        name = ",".join(self._settings.endpoints)
-        command = StandbyCommand(StandbyOp.BEGIN, other=name, source_id=source_id)
+        command = StandbyCommand(StandbyOp.BEGIN, other=self._endpoints, source_id=source_id)
         proposals.submit(encode_standby(command))
         return decode(StandbyState, proposals.finish()[1])
 
     def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
-        _LOG.info("copying %s: %s", ",".join(self._settings.endpoints), reason)
+        _LOG.info("copying %s: %s", self._endpoints, reason)
         self._progress.error = f"copying the primary: {reason}"
         with self._read_ahead(header, header.revision) as backlog:
             revision = self._load_copy(header, backlog)
@@ -215,7 +213,9 @@ class Follower(threading.Thread):
                 raise NotAppliedError("the snapshot is of a member that lags")
             _LOG.info("copied the primary up to revision %d", revision)
             standing = ask_loop(self._host, self._look)
-            course = Course(standing, self._source.read_header(), self._source.has_compacted)
+            course = Course(
+                standing, self._source.read_header(), self._source.has_compacted, self._endpoints
+            )
             self._take(course, backlog)
 
     def _load_copy(self, header: ResponseHeader, backlog: Backlog) -> int:

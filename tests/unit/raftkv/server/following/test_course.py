@@ -88,6 +88,15 @@ def test_a_primary_that_lost_most_revisions_is_copied_only_on_request() -> None:
     assert "empty" in find_loss(given_up, at(1), "http://another")
 
 
+def test_a_member_that_missed_new_addresses_knows_the_primary_all_the_same() -> None:
+    following = Standing(StandbyState(Phase.FOLLOWING, other="http://old", source_id=SOURCE), 5)
+    assert "half" in find_loss(following, at(2), "http://new")
+    assert not find_loss(following, at(2, SOURCE + 1), "http://new")
+    made = Course(following, at(5), lambda _: True, "http://new")
+    (command,) = made.take(SOURCE, [put(6)])
+    assert decode(StandbyCommand, command[1:]).other == "http://new"
+
+
 def test_a_successor_is_known_by_its_urls_or_its_id() -> None:
     retired = Standing(StandbyState(Phase.RETIRED, other="http://p", source_id=SOURCE), 100)
     assert "half" in find_loss(retired, at(50, SOURCE + 1), "http://p")
