@@ -271,7 +271,7 @@ class Driver:
 
     def _take_inputs(self) -> list[Input]:
         inputs, self._inputs = self._inputs, []
-        if self._commands:
+        if self._commands and not self._store.files.thread.is_overloaded:  # else: at a later tick
             inputs.append(Propose(self._commands, self._waiters))
             self._commands, self._waiters = [], []
         if self._reads:

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import random
 import shutil
+from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from etcdwire import messages as m
-from kvclient import Client
+from kvclient import Client, KvClientError
 from raftkv.backend.environment import Environment
 from raftkv.backend.key_index import read_state
+from raftkv.backend.schema import Table
+from raftkv.server.disks.threads import BACKLOG_BYTES
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.servers import SOURCES, Cluster, Process
 
@@ -112,3 +117,27 @@ def test_a_release_that_knows_no_index_takes_the_data_and_gives_it_back(tmp_path
         assert state is not None
         assert state.is_complete
         assert state.live_count == len(writes.values)
+
+
+def test_writes_wait_while_the_store_takes_no_rows(tmp_path: Path) -> None:
+    """Else they would pile up in memory."""
+    value, keys = bytes(1 << 20), []
+
+    def fill(client: Client) -> None:
+        for number in range(3 * BACKLOG_BYTES // len(value)):
+            client.put(b"%03d" % number, value)
+            keys.append(b"%03d" % number)
+
+    with Cluster("raftkv", tmp_path, size=1) as cluster:
+        (member,) = cluster.members
+        store = Environment(tmp_path / member.name / "member" / "store")
+        with closing(store), Client([member.client_url], timeout_s=3) as client:
+            store.count_written(Table.ROWS)  # takes the lock that the flush thread needs
+            with pytest.raises(KvClientError):
+                fill(client)
+            assert len(keys) * len(value) > BACKLOG_BYTES
+            assert client.get(keys[-1]) == value
+        with cluster.client() as client:
+            client.put(b"then", b"v")
+            found = client.range(m.RangeRequest(b"0", b":", keys_only=True))
+            assert [kv.key for kv in found.kvs][: len(keys)] == keys

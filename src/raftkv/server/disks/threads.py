@@ -42,7 +42,7 @@ from raftkv.watch.history_v2 import encode_rows, list_unused
 _LOG: Final = logging.getLogger("raftkv.disk")
 COPY_PAUSE_MIN_S: Final = 0.001
 BACKLOG_BYTES: Final = 64 << 20
-"""Of a large store: rows that take so much memory may wait before requests wait for them."""
+"""Memory of rows that wait. Above it the loop of a large store pauses; above twice as much, writes wait."""
 ROW_OVERHEAD_BYTES: Final = 800
 """What a row that waits takes beside its own bytes."""
 BEHIND_MAX_S: Final = 0.05
@@ -317,6 +317,12 @@ class FlushThread(_Worker):
     def _excess(self) -> float:
         """By how much the rows that wait exceed ``BACKLOG_BYTES``, as a share of it."""
         return (self._submitted_bytes - self._begun_bytes) / BACKLOG_BYTES - 1
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether so many rows wait that no writes should be proposed now. A full disk refuses them."""
+        waiting_bytes = self._submitted_bytes - self._begun_bytes
+        return waiting_bytes > 2 * BACKLOG_BYTES and not self.is_out_of_space
 
     def let_catch_up(self) -> None:
         """Leave the interpreter to this thread for a moment, if too many rows of a large store wait.
