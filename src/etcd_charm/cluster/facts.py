@@ -510,6 +510,18 @@ class Facts(ModelFacts):
         own = {self.unit} if self.engine.disk.is_bad else set()
         return tuple(sorted(units | own, key=number_of))
 
+    def list_full_after_leaving(self, member: MemberView) -> tuple[str, ...]:
+        """Return the members without room, if their lack would stop writes once this one has left.
+
+        The worst order counts: all other leavers with room go first. Of units that leave at once, the
+        last one to be removed knows of all others, so no two of them rely on each other.
+        """
+        if self.view is None:
+            return ()
+        leaving = set(map(name_member, self.units_known - self.units_alive))
+        rest = tuple(one for one in self.view.members if one.is_full or one.name not in leaving)
+        return replace(self.view, members=rest).list_full_without(member, is_leaving=True)
+
     @property
     def has_shown_members(self) -> bool:
         """Whether another unit shows that it is a member. One that leaves may have the only copy."""

@@ -118,6 +118,8 @@ def type_line(model: WholeModel) -> None:
         model.add_unit()
     elif happening < 0.5 and len(model.staying) > 2:
         model.remove_unit(rng.choice(model.staying).name)
+        if happening < 0.475 and len(model.staying) > 2:
+            model.remove_unit(model.staying[-1].name)
     elif happening < 0.53:
         fill_disk(model, model.agents[rng.choice(model.staying).name])
     elif happening < 0.56:
@@ -254,6 +256,18 @@ def test_no_member_goes_away_while_a_full_disk_makes_it_needed(tmp_path: Path, t
         for _ in range(12):
             model.step()
         assert all(agent.actor.is_running for agent in agents)
+        correct_all(model)
+        judge(model)
+
+
+def test_two_units_that_are_removed_at_once_leave_a_majority_with_room(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=4) as model:
+        agents = list(model.agents.values())
+        fill_disk(model, agents[1])
+        for agent in agents[2:]:
+            model.remove_unit(agent.actor.name)
+        for _ in range(6):
+            model.step()
         correct_all(model)
         judge(model)
 

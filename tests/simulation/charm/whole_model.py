@@ -140,6 +140,9 @@ class WholeModel(Machines):
         others = [member for member in voters if member.name != own]
         if others == voters or not any(member.name in full for member in others):
             return
+        if is_leaving:  # hooks do not overlap here; on machines, other leavers go at the same time
+            going = {name_member(unit.name) for unit in self.present if unit.is_dying} - full
+            others = [member for member in others if member.name not in going]
         able = sum(member.is_running and member.name not in full for member in others)
         if able <= len(others if is_leaving else voters) // 2:
             raise Fault(f"{actor.name} goes away, and writes fail: {sorted(full)} have no room")

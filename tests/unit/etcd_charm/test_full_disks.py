@@ -71,6 +71,16 @@ def test_a_member_leaves_only_a_majority_with_room(count, full, farewell):
     assert decision.hand_over_to not in [100 + number for number in full]
 
 
+@pytest.mark.parametrize(
+    ("count", "other", "farewell"),
+    [(4, 2, Farewell.STAY), (4, 1, Farewell.LEAVE), (5, 2, Farewell.LEAVE)],
+)
+def test_two_leavers_do_not_count_on_each_other(count, other, farewell):
+    known = beside(count, 1, is_dying=True)
+    staying = known.units_known - {"etcd/0", f"etcd/{other}"}
+    assert decide_leave(dataclasses.replace(known, units_alive=staying)).farewell is farewell
+
+
 def test_a_leaver_asks_the_members_and_goes_once_there_is_room(bench):
     b, state = leaver(bench, "etcd1", "etcd2")
     b.engine.full_members = {"etcd2"}

@@ -11,6 +11,7 @@ last voter stops at once.
 
 A member without room to write answers, so the engine counts it and allows a removal after which
 nothing is committed any more. The leaver serves until there is room, or until that member has left.
+Other leavers count as gone, because they may be asking for their removal at this very moment.
 
 A restore records its outcome in the databag of the application, which Juju writes only when a hook
 succeeds. A leaver that takes part in a restore therefore fails its teardown hook. Juju runs
@@ -133,7 +134,7 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
             return LeaveDecision(Farewell.ABANDON, own.member_id, reason="the quorum is lost")
         reason = "without this member the others can never have a quorum again: start them first"
         return LeaveDecision(Farewell.RETRY, own.member_id, reason=reason)
-    if full := view.list_full_without(own, is_leaving=True):
+    if full := facts.list_full_after_leaving(own):
         reason = (
             f"leaving once the disk of {', '.join(full)} has room: writes would fail until then"
         )

@@ -94,7 +94,7 @@ class MemberActions:
             raise ActionRefused(
                 f"without {name_of(member)} the members that answer are no majority"
             )
-        if member.is_reachable and (full := view.list_full_without(member, is_leaving=True)):
+        if member.is_reachable and (full := facts.list_full_after_leaving(member)):
             raise ActionRefused(
                 f"without {name_of(member)} writes would fail: the disk of {', '.join(full)} is full"
             )
