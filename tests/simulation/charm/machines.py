@@ -283,7 +283,9 @@ class Machines:
                 self._stop_engine(unit)
                 unit.rebuild_id, unit.rebuild_state = rebuild_id, RebuildState.STOPPED
                 index = self.rng.randrange(1, 5) if unit.cluster is not None else 0
-                unit.position = LogPosition(1 if index else 0, index)
+                # Older clusters have had more elections.
+                term = 1 + len(self.clusters) - unit.cluster.cluster_id if unit.cluster else 0
+                unit.position = LogPosition(term, index)
             case ForceAlone():
                 self._force_alone(unit)
             case GiveUpRestore(restore_id, _):
@@ -298,6 +300,8 @@ class Machines:
     def _force_alone(self, unit: Unit) -> None:
         """Go on alone: all others are off the list, and may never be a majority again."""
         assert unit.cluster is not None
+        data = self.read_engine(unit, self.app.claim.token if self.app.claim else "").data
+        assert data is DataState.OURS, f"{unit.name} is forced on another cluster's data"
         for other in self.present:
             assert not other.is_running, f"{other.name} runs while {unit.name} is forced"
         member = unit.cluster.members.get(unit.member_id)

@@ -290,6 +290,21 @@ def test_a_unit_that_stays_has_the_snapshot_of_the_day(tmp_path: Path, trouble: 
             assert model.now_s - record.verified_s < LONG_S
 
 
+def test_a_unit_that_missed_a_restore_is_no_survivor(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        leader, paused, lost = model.agents.values()
+        run_action(model, "pause", {}, paused)
+        run_action(model, "restore", {"path": str(next(tmp_path.glob("snapshot-*.db")))}, leader)
+        for _ in range(60):
+            model.step()
+        assert lost.actor.cluster is leader.actor.cluster is not paused.actor.cluster
+        run_action(model, "pause", {"force": True}, lost)
+        confirm = {"confirm": model.app_bag["cluster-id"]}
+        assert not run_action(model, "rebuild-cluster", confirm, leader)
+        correct_all(model)
+        judge(model)
+
+
 def find_fault(folder: Path, kind: type[WholeModel], action: str, *, has_typo: bool) -> str:
     """Return what is wrong if one action is typed beside a typo that is corrected hours later."""
     with begin_story(7, folder, kind, units=3) as model:

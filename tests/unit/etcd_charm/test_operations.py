@@ -276,6 +276,17 @@ def test_the_highest_term_and_then_index_goes_on_alone(bench):
     assert b.engine.rebuild_state is RebuildState.REBUILT
 
 
+@pytest.mark.parametrize("data", [DataState.FOREIGN, DataState.DIVERGED])
+def test_a_log_that_the_cluster_cannot_continue_from_does_not_count(bench, data):
+    b, state = lost(bench)
+    b.engine.position = LogPosition(9, 400)
+    state = b.run(b.context.on.action("rebuild-cluster", params={"confirm": "7"}), state)
+    b.engine.data = data
+    shown = {n: {"rebuild-step": f"{b.engine.rebuild_id} stopped 2 {n}"} for n in (1, 2)}
+    state = b.run(b.context.on.update_status(), change(state, relations=with_peers(state, shown)))
+    assert json.loads(app_bag(state)["rebuild"])["unit"] == "etcd/2"
+
+
 def test_a_learner_whose_voters_are_gone_is_told_to_restore(bench):
     b = bench(units={"etcd/1": "active"}, unit_id=1)
     relation = testing.PeerRelation(

@@ -10,6 +10,9 @@
 The others then find that they are not on the list: they move their data aside and join again. A unit
 that is in the model and does not answer may hold a fresher log, so the rebuild waits for it until
 it answers or is removed by force. So members that come back later never have a majority.
+
+Only logs that this cluster can continue from count. A unit that was paused during a restore still
+has the former cluster's, whose terms say nothing here.
 """
 
 from etcd_charm.cluster.facts import (
@@ -32,6 +35,7 @@ from etcd_charm.cluster.steps import (
 
 SOON_S = 1
 LEAVER_S = 5
+WITHOUT_LOG = (DataState.NEW, DataState.FOREIGN, DataState.DIVERGED)
 
 
 def decide_rebuild(facts: Facts) -> Plan | None:
@@ -55,7 +59,7 @@ def decide_rebuild(facts: Facts) -> Plan | None:
 
 def find_obstacle(facts: Facts) -> str:
     """Return why a rebuild cannot succeed: no unit that is left has the data."""
-    has_data = facts.engine.data is not DataState.NEW or facts.has_shown_members
+    has_data = facts.engine.data not in WITHOUT_LOG or facts.has_shown_members
     if facts.has_lost_voters or not has_data:
         return "no unit has the data of the cluster: restore a snapshot"
     return ""
@@ -66,7 +70,7 @@ def describe_step(facts: Facts) -> str:
     order = facts.rebuild
     if order is None or facts.engine.rebuild_id != order.rebuild_id:
         return ""
-    position = facts.engine.position
+    position = LogPosition() if facts.engine.data in WITHOUT_LOG else facts.engine.position
     state = facts.engine.rebuild_state.value
     return f"{order.rebuild_id} {state} {position.term} {position.index}"
 
