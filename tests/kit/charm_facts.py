@@ -20,6 +20,7 @@ def make_facts(**changes: Any) -> Facts:
         "restore": None,
         "restore_failure": "",
         "restore_shown": "",
+        "recorded_revision": 0,
         "rebuild": None,
         "rotation": None,
         "rotated": None,

@@ -352,6 +352,8 @@ class ClusterView:
     """It took over from another cluster, and follows none any more."""
     is_empty: bool = False
     """It has never had a key, so it may become a standby."""
+    revision: int = 0
+    """The highest among the members that answered."""
 
     @property
     def voters(self) -> tuple[MemberView, ...]:
@@ -425,6 +427,8 @@ class ModelFacts:
     """Why the last restore did not happen, until an operator asks for another."""
     restore_shown: str
     """What this unit itself has shown of a restore: see `PeerUnit.restore_step`."""
+    recorded_revision: int
+    """Roughly the highest that a leader has seen, also in a cluster that was replaced since."""
     rebuild: Rebuild | None
     rotation: Rotation | None
     rotated: Rotated | None

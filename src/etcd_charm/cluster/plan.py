@@ -224,4 +224,5 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
         leader=leader,
         rotation=decide_rotation(facts).rotation,
         round_trip_ms=decide_record(facts),
+        revision=restore.decide_revision(facts),
     )

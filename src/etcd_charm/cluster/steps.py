@@ -186,6 +186,7 @@ class AppWrites:
     access: str | None = None
     """Recorded only if the step about access succeeds."""
     round_trip_ms: int | None = None
+    revision: int | None = None
 
 
 @frozen

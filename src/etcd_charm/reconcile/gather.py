@@ -239,6 +239,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         restore=bags.decode_restore(bag) if bag else None,
         restore_failure=bag.get(bags.RESTORE_FAILURE, "") if bag else "",
         restore_shown=own.get(bags.RESTORE_STEP, ""),
+        recorded_revision=int(bag.get(bags.REVISION) or "0") if bag else 0,
         rebuild=bags.decode_rebuild(bag) if bag else None,
         rotation=bags.decode_rotation(bag) if bag else None,
         rotated=bags.decode_rotated(bag) if bag else None,

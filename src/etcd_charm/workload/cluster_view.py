@@ -94,6 +94,7 @@ def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
         alarms=_read_alarms(connect, awake, best.members) if leader else (),
         round_trip_ms=max((present[url].round_trip_ms for url in awake), default=0),
         is_empty=bool(answers) and all(status.revision == 1 for status in answers),
+        revision=max((status.revision for status in answers), default=0),
         **_describe_standby(list(present.values())),
     )
 

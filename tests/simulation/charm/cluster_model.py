@@ -49,6 +49,11 @@ class Cluster:
     writes: set[int] = field(default_factory=set)
     replaced: set[int] = field(default_factory=set)
     """Writes that an operator gave up by restoring an older snapshot."""
+    first_revision: int = 5
+
+    @property
+    def revision(self) -> int:
+        return self.first_revision + len(self.writes)
 
     def has_quorum(self) -> bool:
         voters = [m for m in self.members.values() if not m.is_learner]
@@ -80,7 +85,14 @@ class Cluster:
             )
             for m in self.members.values()
         )
-        return ClusterView(self.cluster_id, members, self.leader(), self.has_quorum(), "3.4.36")
+        return ClusterView(
+            self.cluster_id,
+            members,
+            self.leader(),
+            self.has_quorum(),
+            "3.4.36",
+            revision=self.revision,
+        )
 
     def _demand_quorum(self) -> None:
         if not self.has_quorum():

@@ -305,6 +305,19 @@ def test_a_unit_that_missed_a_restore_is_no_survivor(tmp_path: Path) -> None:
         judge(model)
 
 
+def test_revisions_do_not_go_back_when_no_member_can_tell_them(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        leader = next(iter(model.agents.values()))
+        snapshot = {"path": str(next(tmp_path.glob("snapshot-*.db")))}
+        for _ in range(2):
+            for agent in model.agents.values():
+                model.stop(agent.actor)
+            assert not run_action(model, "restore", snapshot, leader)
+            settle(model)
+        assert len(model.clusters) == 3
+        judge(model)
+
+
 def find_fault(folder: Path, kind: type[WholeModel], action: str, *, has_typo: bool) -> str:
     """Return what is wrong if one action is typed beside a typo that is corrected hours later."""
     with begin_story(7, folder, kind, units=3) as model:

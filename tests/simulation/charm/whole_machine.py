@@ -32,6 +32,7 @@ from etcd_charm.cluster.steps import (
 )
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.engines.interface import (
+    REVISION_MARGIN,
     Prepared,
     Proof,
     RestoreOptions,
@@ -67,6 +68,8 @@ class WholeMachine(FakeEngine):
         self.restore_problem = ""
         self.ordered_s = 0
         """When the last restore was asked for."""
+        self.restored_revision = 0
+        """Where the data of that restore begins."""
         self.target: Path | None = None
         """Where the present data is archived when a restore replaces it."""
 
@@ -121,6 +124,9 @@ class WholeMachine(FakeEngine):
                 self._archive_present()
                 if self.actor.restore_state is RestoreState.FAILED:
                     return
+                with self.model.check_revisions(self.restored_revision):
+                    self.model.carry_out(self.actor, step)
+                return
         self.model.carry_out(self.actor, step)
 
     def _archive_present(self) -> None:
@@ -225,7 +231,8 @@ class WholeMachine(FakeEngine):
         actor.snapshot_has_auth = True
         self.target = options.target if options.keeps_backup else None
         self.restored.append(options)
-        return RestoreReport(RestoreState.READY, revision=10_000_005)
+        self.restored_revision = max(options.seen_revision, len(kept)) + REVISION_MARGIN
+        return RestoreReport(RestoreState.READY, revision=self.restored_revision)
 
     def read_restore(self) -> RestoreReport:
         order = self.actor.restore

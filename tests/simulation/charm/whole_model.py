@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 import os
 import random
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -226,6 +226,18 @@ class WholeModel(Machines):
         late = [number for number in former if self.written_s[number] > ordered_s + GATHER_S]
         if late:
             raise Fault(f"{len(late)} writes are lost that came long after the restore was typed")
+
+    @contextmanager
+    def check_revisions(self, first_revision: int) -> Iterator[None]:
+        """A cluster that a restore makes within this block begins above all others."""
+        former = list(self.clusters)
+        try:
+            yield
+        finally:
+            for cluster in self.clusters[len(former) :]:
+                cluster.first_revision = first_revision
+                if any(other.revision >= first_revision for other in former):
+                    raise Fault(f"revisions go back to {first_revision}")
 
     def configure(self, option: str, value: Any) -> None:
         """Type `juju config`; `None` resets the option, which Juju 4.0 tells nobody."""

@@ -80,6 +80,18 @@ def test_the_revision_that_clients_have_seen_is_told_to_the_restore(bench, sourc
     assert b.engine.restored[0].seen_revision == 5
 
 
+def test_the_leader_records_revisions_in_steps_for_when_no_member_answers(bench, source):
+    b = bench()
+    state = with_snapshot(b.found(), source)
+    for revision in (30_000_000, 30_000_900):
+        b.engine.cluster.first_revision = revision
+        state = b.run(b.context.on.update_status(), state)
+        assert app_bag(state)["revision"] == "30000000"
+    b.engine.is_running = False
+    run_action(b, "restore", state)
+    assert b.engine.restored[0].seen_revision == 30_000_000
+
+
 def test_after_it_the_leader_records_the_new_cluster(bench, source):
     b = bench()
     state = with_snapshot(b.found(), source)

@@ -65,6 +65,19 @@ LEAVER_S = 5
 """Juju sends no hook when a unit that leaves is gone, and few hooks to the unit itself."""
 STOPPED_S = 20
 """Juju 4.0 does not tell a stopped member that the restorer was removed by force."""
+REVISION_STEP = 1_000_000
+"""Each record gives all units a hook. A restore adds ten times as much to what is known."""
+
+
+def find_seen_revision(facts: Facts) -> int:
+    """Return the highest revision that is known, although members may be lost."""
+    return max(facts.recorded_revision, facts.view.revision if facts.view else 0)
+
+
+def decide_revision(facts: Facts) -> int | None:
+    """Return the revision that the Juju leader records for a later restore, `None` to leave it."""
+    seen = find_seen_revision(facts)
+    return seen if facts.is_leader and seen >= facts.recorded_revision + REVISION_STEP else None
 
 
 def decide_restore(facts: Facts) -> Plan | None:

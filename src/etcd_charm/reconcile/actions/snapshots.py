@@ -20,7 +20,7 @@ from etcd_charm.cluster.facts import (
     SnapshotRecord,
 )
 from etcd_charm.cluster.interfaces.buckets import SCHEDULED, format_place, is_encrypted
-from etcd_charm.cluster.members.restore import SWAPPED, cancel, read_state
+from etcd_charm.cluster.members.restore import SWAPPED, cancel, find_seen_revision, read_state
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.steps import GiveUpRestore
 from etcd_charm.reconcile.actions.archives import Past
@@ -246,6 +246,8 @@ class SnapshotActions:
         event.log(f"the snapshot is good: revision {report.revision}; stopping the members")
         order = replace(order, ordered_s=int(time.time()))
         bags.write(bag, {bags.RESTORE: bags.encode_restore(order), bags.RESTORE_FAILURE: ""})
+        # Now, because the restored member may be lost before a hook has asked it.
+        bags.write(bag, {bags.REVISION: str(max(report.revision, find_seen_revision(facts)))})
         obstacle = self.context.reconcile()
         if obstacle:
             # What cannot begin now must not begin hours later.
@@ -260,8 +262,6 @@ class SnapshotActions:
     ) -> RestoreOptions:
         if not source.is_file():
             raise ActionRefused(f"there is no file {source}")
-        members = facts.view.voters if facts.view else ()
-        urls = [url for member in members for url in member.client_urls]
         return RestoreOptions(
             restore_id=order.restore_id,
             token=order.token,
@@ -269,7 +269,7 @@ class SnapshotActions:
             target=read_target(event, HOME),
             keeps_backup=not bool(event.params.get("skip-backup", False)),
             allows_rollback=bool(event.params.get("allow-revision-rollback", False)),
-            seen_revision=self.context.workload.read_revision(urls),
+            seen_revision=find_seen_revision(facts),
             access=Access(facts.settings.has_auth, facts.users, facts.users_gone),
         )
 

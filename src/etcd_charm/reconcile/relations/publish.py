@@ -69,6 +69,8 @@ class Publisher:
         if writes.round_trip_ms is not None:
             text = str(writes.round_trip_ms) if writes.round_trip_ms else ""
             bags.write(bag, {bags.ROUND_TRIP: text})
+        if writes.revision is not None:
+            bags.write(bag, {bags.REVISION: str(writes.revision)})
         if writes.turn is not None:
             bags.write(bag, {bags.TURN: bags.encode_turn(writes.turn)})
 

@@ -177,7 +177,7 @@ class RestoreOrder:
     token: str
     target: Path
     seen_revision: int | None = None
-    """The last one that a member told, 0 where none answers; `None` leaves revisions as they are."""
+    """The highest one that is known, 0 for none; `None` leaves revisions as they are."""
     allows_rollback: bool = False
     """The operator accepts that revisions go back, where the engine cannot raise them."""
 
