@@ -158,11 +158,6 @@ class Admin:
                 return revision
         return 0
 
-    def read_committed(self, url: str) -> int:
-        """Return the index up to which a member knows the log to be committed, 0 if silent."""
-        status = self._ask(url, lambda client: client.status())
-        return max(status.raft_index, status.raft_applied_index) if status else 0
-
     def keep_access(self, urls: Sequence[str], access: Access) -> None:
         """Make users, roles and the switch what they should be. Safe to repeat.
 

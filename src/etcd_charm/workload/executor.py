@@ -415,13 +415,8 @@ class LocalWorkload(Workload):
             return  # the restart itself then costs an election, which the cluster survives
 
     def _stop_for_rebuild(self, rebuild_id: str) -> None:
-        if self._service.is_running():
-            committed = self._admin.read_committed(self._memory.load().serving_url)
-            self._memory.change(committed={rebuild_id: committed})
         self._service.stop()
-        committed = self._memory.load().committed.get(rebuild_id, 0)
         position = self._engine.read_position(self._paths.data.resolve())
-        position = position or LogPosition(1 if committed else 0, committed)
         self._memory.change(
             rebuild_id=rebuild_id,
             rebuild_state=RebuildState.STOPPED.value,

@@ -307,6 +307,21 @@ def test_it_shrinks_to_one_and_keeps_everything(juju, tmp_path):
 
 
 @pytest.mark.long
+def test_a_survivor_that_was_started_without_a_quorum_is_rebuilt_from(juju, tmp_path):
+    """Such an etcd answers no client."""
+    (survivor,) = juju.status().apps["etcd"].units
+    juju.add_unit("etcd")
+    (lost,) = set(wait_healthy(juju, 2).apps["etcd"].units) - {survivor}
+    cluster_id = juju.run(survivor, "members").results["cluster-id"]
+    juju.remove_unit(lost, force=True)
+    juju.wait(lambda status: lost not in status.apps["etcd"].units, successes=1)
+    juju.exec("systemctl restart --no-block etcd-member", unit=survivor)
+    juju.run(survivor, "rebuild-cluster", {"confirm": cluster_id}, wait=120)
+    wait_healthy(juju, 1)
+    assert Keys(juju, tmp_path).get("last") == "kept"
+
+
+@pytest.mark.long
 def test_without_a_resource_the_distribution_s_package_serves(juju):
     """Downloads packages, so it needs a mirror."""
     juju.deploy(ETCD, "packaged", config={"engine": "etcd"})

@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from etcd_charm.cluster.facts import DataState, RestoreState
+from etcd_charm.cluster.facts import DataState, LogPosition, RestoreState
 from etcd_charm.cluster.steps import (
     GiveUpRestore,
     RestartMember,
@@ -21,7 +21,6 @@ from etcd_charm.cluster.steps import (
     StopForRebuild,
     SwapRestored,
 )
-from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.restoring import name_fresh
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
@@ -178,8 +177,7 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
 
 def test_a_member_that_stops_for_a_rebuild_still_knows_how_far_it_was(machine, monkeypatch):
     """Else a unit with less would be taken for the one with the most recent log."""
-    monkeypatch.setattr(Admin, "read_committed", lambda *_: 7)
-    monkeypatch.setattr(RaftkvEngine, "read_position", lambda *_: None)  # as of a stopped etcd
+    monkeypatch.setattr(RaftkvEngine, "read_position", lambda *_: LogPosition(1, 7))
     machine.fill()
     memory = MemoryFile(machine.paths.memory)
     for after in range(100):

@@ -23,6 +23,7 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.backups.snapshots import read_revision
+from etcd_charm.workload.engines import etcd_log
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
@@ -240,13 +241,13 @@ class EtcdEngine(Engine):
             environment=environment,
         )
 
-    def read_position(self, data: Path) -> LogPosition | None:
-        """Return `None`: a stopped etcd cannot be asked, a running one reports what is committed.
+    def read_position(self, data: Path) -> LogPosition:
+        """Return what is known to be committed, whose term does not matter.
 
-        Its forced start cuts off what is not known to be committed, so that is what counts.
+        etcd's forced start cuts off the rest.
         """
-        del data
-        return None
+        committed = etcd_log.read_committed(data)
+        return LogPosition(1 if committed else 0, committed)
 
 
 def _say_attach(application: str, *names: str) -> str:

@@ -274,8 +274,8 @@ class Engine(Protocol):
     def restore(self, order: RestoreOrder) -> None:
         """Make a data directory from a database."""
 
-    def read_position(self, data: Path) -> LogPosition | None:
-        """Return where the log of a stopped member ends; `None` if only a running one can say."""
+    def read_position(self, data: Path) -> LogPosition:
+        """Return where the log of a stopped member ends."""
 
 
 @frozen

@@ -77,7 +77,7 @@ class RaftkvEngine(Engine):
             [str(tool), "snapshot", "restore", *arguments], timeout_s=RESTORE_TIMEOUT_S
         )
 
-    def read_position(self, data: Path) -> LogPosition | None:
+    def read_position(self, data: Path) -> LogPosition:
         tool = str(self._paths.engine / "bin/raftkvctl")
         try:
             found = json.loads(host.run_program([tool, "inspect", str(data)]))

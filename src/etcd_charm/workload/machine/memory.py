@@ -87,8 +87,6 @@ class Memory:
     log_term: int = 0
     log_index: int = 0
     """Where the log ended when the engine was stopped for that rebuild."""
-    committed: dict[str, int] = field(default_factory=dict)
-    """What a running engine had committed, by rebuild: a stopped etcd does not say."""
     home_was_mount: bool = False
     """Whether storage was mounted at the home: an empty mount point is not an empty member."""
     former_home: str = ""
