@@ -100,6 +100,7 @@ def test_a_port_of_another_unit_on_the_machine_is_a_status(bench, monkeypatch):
         (Settings(client_port=443), (0, 0), True),
         (Settings(peer_port=1023), (0, 0), True),
         (Settings(legacy_port=80), (0, 0), True),
+        (Settings(metrics_port=80), (0, 0), True),
         (Settings(), (443, 0), True),
     ],
 )

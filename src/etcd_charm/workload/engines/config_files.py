@@ -97,7 +97,7 @@ def render_files(
     former = mode.former
     peer_ports = dict.fromkeys((settings.peer_port, former.peer_port))
     ports = [settings.client_port, settings.peer_port, settings.legacy_port]
-    ports += [former.client_port, former.peer_port]
+    ports += [settings.metrics_ports[0], former.client_port, former.peer_port]
     context = {
         "wanted": wanted,
         "settings": wanted.settings,
