@@ -16,6 +16,7 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import SnapshotRecord, UnitName
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.reconcile.relations import bags
+from etcd_charm.workload.backups import schedule
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import charm_metrics, host
@@ -131,6 +132,14 @@ def test_a_record_of_an_earlier_charm_says_when_a_snapshot_was_good():
 def test_systemd_says_when_the_next_snapshot_is_due(calendar, after):
     found = charm_metrics.find_next(calendar, SATURDAY_S + 60)
     assert found == (None if after is None else SATURDAY_S + after * DAY_S)
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not here")
+@pytest.mark.parametrize("calendar", ["2020-01-01", "*-02-30", "--help", "dayly"])
+def test_a_schedule_that_would_take_no_snapshot_is_a_wrong_option(paths, calendar):
+    assert schedule.find_flaw(paths, "etcd/0", "daily") == ()
+    (problem,) = schedule.find_flaw(paths, "etcd/0", calendar)
+    assert problem.option == "snapshot-schedule"
 
 
 def test_figures_are_left_out_until_they_are_known(monkeypatch):

@@ -40,9 +40,12 @@ def find_flaw(paths: Paths, unit: str, calendar: str) -> tuple[Problem, ...]:
     if not calendar or _is_kept(_find_timer(paths, unit), calendar):
         return ()
     try:
-        host.run_program(["systemd-analyze", "calendar", calendar])
+        command = ["systemd-analyze", "calendar", "--", calendar]
+        said = host.run_program(command, environment={"LC_ALL": "C"})
     except host.ProgramFailed as error:
         return (Problem("snapshot-schedule", str(error)),)
+    if "Next elapse: never" in said:
+        return (Problem("snapshot-schedule", f"{calendar!r} is past, or never comes"),)
     return ()
 
 
