@@ -22,6 +22,7 @@ def make_facts(**changes: Any) -> Facts:
         "restore_shown": "",
         "recorded_revision": 0,
         "rebuild": None,
+        "rebuilt": None,
         "rotation": None,
         "rotated": None,
         "rotation_shown": "",

@@ -293,6 +293,8 @@ class EngineFacts:
     rebuild_state: RebuildState = RebuildState.NONE
     position: LogPosition = LogPosition()
     """Where the log ended when the engine was stopped for that rebuild."""
+    stopped_for: tuple[str, ...] = ()
+    """The rebuilds that this unit has taken part in since it last started its engine."""
 
 
 @frozen
@@ -430,6 +432,8 @@ class ModelFacts:
     recorded_revision: int
     """Roughly the highest that a leader has seen, also in a cluster that was replaced since."""
     rebuild: Rebuild | None
+    rebuilt: Rebuild | None
+    """The last one whose survivor was started alone."""
     rotation: Rotation | None
     rotated: Rotated | None
     rotation_shown: str

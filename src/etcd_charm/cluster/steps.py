@@ -181,6 +181,8 @@ class AppWrites:
     """Why a restore that ends did not happen."""
     rebuild: Rebuild | str | None = None
     """A rebuild to record; an empty text ends it."""
+    rebuilt: Rebuild | None = None
+    """A rebuild that ends after its survivor was started alone."""
     rotation: Rotation | str | None = None
     """The next phase of a rotation; an empty text ends it."""
     access: str | None = None

@@ -241,6 +241,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         restore_shown=own.get(bags.RESTORE_STEP, ""),
         recorded_revision=int(bag.get(bags.REVISION) or "0") if bag else 0,
         rebuild=bags.decode_rebuild(bag) if bag else None,
+        rebuilt=bags.decode_rebuild(bag, bags.REBUILT) if bag else None,
         rotation=bags.decode_rotation(bag) if bag else None,
         rotated=bags.decode_rotated(bag) if bag else None,
         rotation_shown=own.get(bags.ROTATION_STEP, ""),

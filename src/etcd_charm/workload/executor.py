@@ -261,6 +261,7 @@ class LocalWorkload(Workload):
             rebuild_id=memory.rebuild_id,
             rebuild_state=RebuildState(memory.rebuild_state),
             position=LogPosition(memory.log_term, memory.log_index),
+            stopped_for=memory.stopped_for,
         )
 
     def _measure_syncs(self, memory: Memory) -> int:
@@ -377,7 +378,7 @@ class LocalWorkload(Workload):
         ports = (ports | {settings.metrics_ports[0]}) - {0}
         charm_metrics.make_way(self._paths, self._desired.unit, ports)
         start = moves.describe_start(self._memory.load(), self._desired)
-        self._memory.change(started_with=self._fingerprint, **start)
+        self._memory.change(started_with=self._fingerprint, stopped_for=(), **start)
 
     def _restart(self, view: ClusterView | None) -> None:
         if view is not None:
@@ -422,6 +423,7 @@ class LocalWorkload(Workload):
             rebuild_state=RebuildState.STOPPED.value,
             log_term=position.term,
             log_index=position.index,
+            stopped_for=(*self._memory.load().stopped_for, rebuild_id),
         )
 
     def _force_alone(self, rebuild_id: str) -> None:

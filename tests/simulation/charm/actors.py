@@ -34,6 +34,7 @@ class AppBag:
     has_authorities: bool = False
     restore: Restore | None = None
     rebuild: Rebuild | None = None
+    rebuilt: Rebuild | None = None
     rotation: Rotation | None = None
     access: str = ""
 
@@ -72,6 +73,7 @@ class Unit:
     rebuild_id: str = ""
     rebuild_state: RebuildState = RebuildState.NONE
     position: LogPosition = field(default_factory=LogPosition)
+    stopped_for: tuple[str, ...] = ()
     restored_from: str = ""
     restore_state: RestoreState = RestoreState.NONE
     has_swapped: bool = False

@@ -202,6 +202,7 @@ class Machines:
             rebuild_id=unit.rebuild_id,
             rebuild_state=unit.rebuild_state,
             position=unit.position,
+            stopped_for=unit.stopped_for,
         )
 
     def read_facts(
@@ -232,6 +233,7 @@ class Machines:
             restore=app.restore,
             restore_shown=unit.bag.restore_step if unit.bag else "",
             rebuild=app.rebuild,
+            rebuilt=app.rebuilt,
             rotation=app.rotation,
             access=app.access,
             turn=app.turn,
@@ -282,6 +284,7 @@ class Machines:
             case StopForRebuild(rebuild_id):
                 self._stop_engine(unit)
                 unit.rebuild_id, unit.rebuild_state = rebuild_id, RebuildState.STOPPED
+                unit.stopped_for += (rebuild_id,)
                 index = self.rng.randrange(1, 5) if unit.cluster is not None else 0
                 # Older clusters have had more elections.
                 term = 1 + len(self.clusters) - unit.cluster.cluster_id if unit.cluster else 0
@@ -306,7 +309,7 @@ class Machines:
             assert not other.is_running, f"{other.name} runs while {unit.name} is forced"
         member = unit.cluster.members.get(unit.member_id)
         if member is None:
-            unit.rebuild_state = RebuildState.FAILED
+            unit.rebuild_state, unit.stopped_for = RebuildState.FAILED, ()
             return
         unit.cluster.removed |= set(unit.cluster.members) - {unit.member_id}
         unit.cluster.members = {unit.member_id: member}
@@ -384,6 +387,11 @@ class Machines:
     def _start(self, unit: Unit) -> None:
         assert unit.cluster is not None
         member = unit.cluster.members.get(unit.member_id)
+        if member is None and unit.stopped_for:
+            beside = [
+                other.name for other in self.present if other.rebuild_state is RebuildState.REBUILT
+            ]
+            assert not beside, f"{unit.name} starts with its former members, beside {beside}"
         if member is not None:
             member.is_running = True
             unit.started_with = self.describe_wanted(unit, self.app)
@@ -392,6 +400,7 @@ class Machines:
     @staticmethod
     def _listen(unit: Unit) -> None:
         """A restarted engine listens where it is to be, and where it was announced."""
+        unit.stopped_for = ()
         member = unit.cluster.members.get(unit.member_id) if unit.cluster else None
         if member is not None:
             member.listens = frozenset((unit.peer_url, member.peer_url))

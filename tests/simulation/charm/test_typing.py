@@ -305,6 +305,26 @@ def test_a_unit_that_missed_a_restore_is_no_survivor(tmp_path: Path) -> None:
         judge(model)
 
 
+def test_no_member_starts_beside_a_survivor_that_does_not_answer(tmp_path: Path) -> None:
+    """Two of three would be the former cluster again, and take writes of their own."""
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        leader, *others = model.agents.values()
+        for agent in others:
+            run_action(model, "pause", {"force": True}, agent)
+        run_action(model, "rebuild-cluster", {"confirm": model.app_bag["cluster-id"]}, leader)
+        for agent in others:
+            run_action(model, "resume", {}, agent)
+        while model.app_bag.get("rebuild"):
+            model.step()
+        (survivor,) = (agent for agent in model.agents.values() if agent.actor.is_running)
+        run_action(model, "pause", {"force": True}, survivor)
+        pass_hours(model)
+        shown = [agent.status.message for agent in model.agents.values() if agent is not survivor]
+        assert all(f"{survivor.actor.name}, which continued alone" in text for text in shown)
+        correct_all(model)
+        judge(model)
+
+
 def test_revisions_do_not_go_back_when_no_member_can_tell_them(tmp_path: Path) -> None:
     with begin_story(3, tmp_path, WholeModel, units=3) as model:
         leader = next(iter(model.agents.values()))

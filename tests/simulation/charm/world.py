@@ -317,6 +317,7 @@ class World(Machines):
             self.app.access = app.access
         if app.rebuild is not None:
             self.app.rebuild = app.rebuild if isinstance(app.rebuild, Rebuild) else None
+        self.app.rebuilt = app.rebuilt or self.app.rebuilt
         if app.rotation is not None:
             self.app.rotation = app.rotation if isinstance(app.rotation, Rotation) else None
         if app.ends_restore:

@@ -189,6 +189,7 @@ def test_a_member_that_stops_for_a_rebuild_still_knows_how_far_it_was(machine, m
         machine.starts = "stop" not in machine.told
         machine.workload.execute(order, None)
         assert memory.load().log_index == 7, after
+        assert order.rebuild_id in memory.load().stopped_for
         if is_finished:
             return
     pytest.fail("the step never ends")

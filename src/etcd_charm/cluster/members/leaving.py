@@ -37,6 +37,7 @@ from etcd_charm.cluster.facts import (
     name_member,
     number_of,
 )
+from etcd_charm.cluster.members.rebuild import describe_hold
 from etcdwire.data_classes import frozen
 
 LEAVE_TRIES = 20
@@ -112,6 +113,8 @@ def decide_leave(facts: Facts) -> LeaveDecision:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
     view = facts.view
     if not facts.engine.is_running and (view is None or not view.has_quorum):
+        if reason := describe_hold(facts):
+            return LeaveDecision(Farewell.RETRY, reason=reason)
         return LeaveDecision(Farewell.START, reason="its member does not start")
     if view is None:
         return LeaveDecision(Farewell.RETRY, reason="no member answers")

@@ -12,6 +12,7 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
+from etcd_charm.cluster.members.rebuild import describe_hold
 from etcd_charm.cluster.steps import (
     AddLearner,
     Plan,
@@ -154,6 +155,8 @@ def _decide_stopped(facts: Facts) -> Plan:
     view = facts.view
     if view is not None and view.has_quorum and facts.member is None:
         return _decide_removed()
+    if reason := describe_hold(facts):
+        return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     waiting = Waiting("starting", WokenBy.TIMER, PROMOTE_SOON_S)
     return Plan(steps=(StartMember(),), waiting=waiting)
 

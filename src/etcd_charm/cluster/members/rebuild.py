@@ -7,9 +7,10 @@
 | survivor | its own name | starts once as the only member, with its whole log |
 | Juju leader | survivor shows `rebuilt`, or `failed` | the rebuild is over |
 
-The others then find that they are not on the list: they move their data aside and join again. A unit
-that is in the model and does not answer may hold a fresher log, so the rebuild waits for it until
-it answers or is removed by force. So members that come back later never have a majority.
+The others then find that they are not on the list: they move their data aside and join again. Until
+they have seen the list they stay stopped, because together they may be a majority of the former one.
+A unit that is in the model and does not answer may hold a fresher log, so the rebuild waits for it
+until it answers or is removed by force. So members that come back later never have a majority.
 
 Only logs that this cluster can continue from count. A unit that was paused during a restore still
 has the former cluster's, whose terms say nothing here.
@@ -55,6 +56,17 @@ def decide_rebuild(facts: Facts) -> Plan | None:
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, LEAVER_S))
     who = order.unit or "the comparison of all logs"
     return Plan(waiting=Waiting(f"rebuilding: waiting for {who}", WokenBy.PEER))
+
+
+def describe_hold(facts: Facts) -> str:
+    """Return why a stopped member must not start on its data; empty if it may."""
+    done = facts.rebuilt
+    if done is None or done.rebuild_id not in facts.engine.stopped_for or facts.member is not None:
+        return ""
+    return (
+        f"waiting for an answer of {done.unit}, which continued alone; if it is lost, remove it by "
+        "force and run rebuild-cluster again"
+    )
 
 
 def find_obstacle(facts: Facts) -> str:
@@ -118,5 +130,6 @@ def decide_outcome(facts: Facts) -> AppWrites:
         return AppWrites(rebuild="")
     state = shown[order.unit][0] if order.unit in shown else ""
     if state in (RebuildState.REBUILT.value, RebuildState.FAILED.value):
-        return AppWrites(rebuild="")
+        # A start that took too long may have removed the others all the same.
+        return AppWrites(rebuild="", rebuilt=order)
     return AppWrites()

@@ -40,6 +40,8 @@ RESTORE_FAILURE: Final = "restore-failure"
 REVISION: Final = "revision"
 """Roughly the highest revision that clients may have seen: a restore continues above it."""
 REBUILD: Final = "rebuild"
+REBUILT: Final = "rebuilt"
+"""The last rebuild whose survivor was started alone."""
 ROTATION: Final = "rotation"
 ACCESS: Final = "access"
 SNAPSHOT: Final = "snapshot"
@@ -141,9 +143,9 @@ def encode_turn(turn: Turn) -> str:
     return json.dumps({"unit": turn.unit, "number": str(turn.number)})
 
 
-def decode_rebuild(bag: Mapping[str, str]) -> Rebuild | None:
-    """Return the rebuild under way in an application databag."""
-    fields = decode_object(bag, REBUILD)
+def decode_rebuild(bag: Mapping[str, str], key: str = REBUILD) -> Rebuild | None:
+    """Return the rebuild under way in an application databag, or the one under another key."""
+    fields = decode_object(bag, key)
     if not fields:
         return None
     units = frozenset(UnitName(unit) for unit in fields.get("units", "").split())

@@ -66,6 +66,8 @@ class Publisher:
             order = writes.rebuild
             text = bags.encode_rebuild(order) if isinstance(order, Rebuild) else ""
             bags.write(bag, {bags.REBUILD: text})
+        if writes.rebuilt is not None:
+            bags.write(bag, {bags.REBUILT: bags.encode_rebuild(writes.rebuilt)})
         if writes.round_trip_ms is not None:
             text = str(writes.round_trip_ms) if writes.round_trip_ms else ""
             bags.write(bag, {bags.ROUND_TRIP: text})

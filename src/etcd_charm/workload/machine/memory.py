@@ -87,6 +87,8 @@ class Memory:
     log_term: int = 0
     log_index: int = 0
     """Where the log ended when the engine was stopped for that rebuild."""
+    stopped_for: tuple[str, ...] = ()
+    """The rebuilds that this unit has taken part in since it last started its engine."""
     home_was_mount: bool = False
     """Whether storage was mounted at the home: an empty mount point is not an empty member."""
     former_home: str = ""
@@ -124,6 +126,7 @@ class MemoryFile:
         binds = fields.pop("serving_binds", ("", ""))
         addresses = fields.pop("serving_addresses", ())
         former = fields.pop("former_addresses", ())
+        stopped_for = fields.pop("stopped_for", ())
         known = {entry.name for entry in dataclasses.fields(Memory)}
         fields = {name: value for name, value in fields.items() if name in known}
         return Memory(
@@ -135,6 +138,7 @@ class MemoryFile:
             serving_binds=(str(binds[0]), str(binds[1])),
             serving_addresses=tuple(addresses),
             former_addresses=tuple(former),
+            stopped_for=tuple(stopped_for),
             **fields,
         )
 
