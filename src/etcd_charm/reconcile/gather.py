@@ -213,9 +213,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     Raises:
         Retry: while Juju knows no address of this unit.
     """
-    relation = charm.model.get_relation(PEER_RELATION)
-    bag, own = _read_bags(charm, relation)
-    round_trip_ms = int((bag.get(bags.ROUND_TRIP) if bag else "") or "0")
+    relation, bag, own = _read_bags(charm)
     chosen = _choose_options(charm, bag or {}, machine)
     addresses = read_addresses(charm.model, own)
     related, flaw = _read_answer(charm, _read_requests(charm), addresses.client)
@@ -228,7 +226,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         unit=UnitName(charm.unit.name),
         is_leader=charm.unit.is_leader(),
         units=units,
-        settings=choose_timing(chosen.settings, round_trip_ms),
+        settings=choose_timing(chosen.settings, _read_number(bag, bags.ROUND_TRIP)),
         options=chosen.options,
         problems=chosen.problems,
         has_settings=chosen.is_usable,
@@ -239,7 +237,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         restore=bags.decode_restore(bag) if bag else None,
         restore_failure=bag.get(bags.RESTORE_FAILURE, "") if bag else "",
         restore_shown=own.get(bags.RESTORE_STEP, ""),
-        recorded_revision=int(bag.get(bags.REVISION) or "0") if bag else 0,
+        recorded_revision=_read_number(bag, bags.REVISION),
         rebuild=bags.decode_rebuild(bag) if bag else None,
         rebuilt=bags.decode_rebuild(bag, bags.REBUILT) if bag else None,
         rotation=bags.decode_rotation(bag) if bag else None,
@@ -257,10 +255,10 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         client_trust=frozenset(own.get(bags.CLIENT_TRUST, "").split()),
         requests=_read_requests(charm),
         turn=bags.decode_turn(bag) if bag else None,
-        turn_done=int(own.get(bags.TURN_DONE) or "0"),
-        round_trip_ms=round_trip_ms,
+        turn_done=_read_number(own, bags.TURN_DONE),
+        round_trip_ms=_read_number(bag, bags.ROUND_TRIP),
         zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
-        round_trip_shown_ms=int(own.get(bags.ROUND_TRIP) or "0"),
+        round_trip_shown_ms=_read_number(own, bags.ROUND_TRIP),
         cluster_id=bag.get(bags.CLUSTER_ID, "") if bag else "",
         leader_shown=bag.get(bags.LEADER, "") if bag else "",
         peers=peers,
@@ -278,12 +276,17 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
 
 
 def _read_bags(
-    charm: ops.CharmBase, relation: ops.Relation | None
-) -> tuple[ops.RelationDataContent | None, Mapping[str, str]]:
-    """Return the application's databag, and this unit's own."""
-    return (
-        (None, {}) if relation is None else (relation.data[charm.app], relation.data[charm.unit])
-    )
+    charm: ops.CharmBase,
+) -> tuple[ops.Relation | None, ops.RelationDataContent | None, Mapping[str, str]]:
+    """Return the peer relation, the application's databag, and this unit's own."""
+    relation = charm.model.get_relation(PEER_RELATION)
+    if relation is None:
+        return None, None, {}
+    return relation, relation.data[charm.app], relation.data[charm.unit]
+
+
+def _read_number(bag: Mapping[str, str] | None, key: str) -> int:
+    return int(bag.get(key) or "0") if bag else 0
 
 
 def _join_authorities(own: Mapping[str, str], ca: str, peers: tuple[PeerUnit, ...]) -> str:
