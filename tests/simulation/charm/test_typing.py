@@ -18,7 +18,7 @@ from etcd_charm.cluster.members import leaving
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.planted import CarelessModel, ForgetfulModel
-from tests.simulation.charm.typist import LONG_S, choose_option, choose_parameters
+from tests.simulation.charm.typist import LONG_S, choose_option, choose_parameters, choose_recovery
 from tests.simulation.charm.whole_machine import DAY_S
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.conftest import DECLARED
@@ -197,6 +197,20 @@ def tell_story(seed: int, folder: Path) -> None:
 @pytest.mark.parametrize("seed", [*FAILED_ONCE, *range(FIRST, FIRST + SEEDS)])
 def test_whatever_is_typed_loses_nothing_and_is_told_truly(seed: int, tmp_path: Path) -> None:
     tell_story(seed, tmp_path)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+def test_recoveries_in_any_order_lose_nothing(seed: int, tmp_path: Path) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=3) as model:
+        leader, *others = model.agents.values()
+        for _ in range(2 * TYPED):
+            name, params = choose_recovery(model)
+            agent = model.rng.choice(others) if name in ("pause", "resume") else leader
+            run_action(model, name, params, agent)
+            for _ in range(model.rng.choice([0, 2, 12])):
+                model.step()
+        correct_all(model)
+        judge(model)
 
 
 def meet_trouble(model: WholeModel, agent: Agent, trouble: str) -> None:

@@ -80,6 +80,17 @@ def choose_parameters(model: WholeModel, agent: Agent, action: str) -> dict[str,
     return chosen
 
 
+def choose_recovery(model: WholeModel) -> tuple[str, dict[str, Any]]:
+    """Return what an operator types in an outage, with the parameters that get it accepted."""
+    lines: list[tuple[str, dict[str, Any]]] = [
+        ("pause", {"force": True}),
+        ("resume", {}),
+        ("restore", {"path": str(min(model.folder.glob("snapshot-*.db")))}),
+        ("rebuild-cluster", {"confirm": model.app_bag.get("cluster-id", "none")}),
+    ]
+    return model.rng.choices(lines, weights=(3, 3, 1, 2))[0]
+
+
 def _choose_value(model: WholeModel, name: str, kind: str) -> Any:
     rng = model.rng
     if name in ("path", "target"):
