@@ -304,3 +304,21 @@ def test_a_leader_with_the_former_addresses_does_not_go_back(engine: str, tmp_pa
         for refusing in (oldest, client):
             with pytest.raises(RequestError):
                 refusing.put("c", "1")
+
+
+def test_a_cluster_that_retires_does_not_go_back_to_its_former_primary(tmp_path: Path) -> None:
+    """That one was given up by force, still takes writes, and is still named by ``--follow``."""
+    with ExitStack() as stack:
+        first = stack.enter_context(Cluster("raftkv", tmp_path))
+        second = stack.enter_context(standby_of(first, tmp_path / "second"))
+        third = stack.enter_context(standby_of(second, tmp_path / "third"))
+        oldest, client, newest = (stack.enter_context(c.client()) for c in (first, second, third))
+        oldest.put("a", "old")
+        wait_equal(client, oldest)
+        assert standby_command(second, "promote", "--force") == 0
+        client.put("a", "new")
+        wait_equal(newest, client)
+        assert standby_command(third, "promote") == 0
+        wait_told(client, "does not name the cluster that took over")
+        assert standby_command(second, "promote", "--force") == 0
+        assert client.get("a") == b"new"

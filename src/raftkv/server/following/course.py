@@ -53,8 +53,7 @@ def find_loss(standing: Standing, header: m.ResponseHeader, endpoints: str) -> s
     state, revision = standing.state, header.revision
     if revision <= 1 < standing.revision:
         return "the primary is empty, and may have lost its data: what is here stays"
-    is_as_before = not set(state.other.split(",")).isdisjoint(endpoints.split(","))
-    had_all = is_as_before or header.cluster_id == state.source_id != 0
+    had_all = _is_as_before(state, endpoints) or header.cluster_id == state.source_id != 0
     if (
         state.phase in (Phase.FOLLOWING, Phase.RETIRED)
         and had_all
@@ -66,6 +65,23 @@ def find_loss(standing: Standing, header: m.ResponseHeader, endpoints: str) -> s
             "`standby retire` after that gives its data up for the primary's"
         )
     return ""
+
+
+def _is_as_before(state: StandbyState, endpoints: str) -> bool:
+    return not set(state.other.split(",")).isdisjoint(endpoints.split(","))
+
+
+def is_no_successor(standing: Standing, endpoints: str, promoted_at: int) -> bool:
+    """Whether this cluster retired for another one than the one at these endpoints.
+
+    ``--follow`` may still name the primary that it once took over from by force. A successor, and its
+    own ones, are also known by ``promoted_at``, the revision at which they took over. IDs do not tell:
+    clusters with the default peer URL have the same.
+    """
+    state = standing.state
+    if state.phase != Phase.RETIRED or not state.other:
+        return False
+    return not _is_as_before(state, endpoints) and promoted_at < standing.revision
 
 
 def may_go_back(standing: Standing, header: m.ResponseHeader) -> bool:

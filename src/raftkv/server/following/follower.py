@@ -22,13 +22,14 @@ from raftkv.replica.state.standby import (
     encode_standby,
 )
 from raftkv.server.following.backlog import Backlog
-from raftkv.server.following.calls import takes_writes
+from raftkv.server.following.calls import read_status, takes_writes
 from raftkv.server.following.course import (
     Copy,
     Course,
     NewCopyNeeded,
     Standing,
     find_loss,
+    is_no_successor,
     may_go_back,
 )
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, Proposals, ask_loop
@@ -47,6 +48,10 @@ DATA_LOST: Final = (
 FORMER_PRIMARY: Final = (
     "the cluster that --follow names on this member has retired: what is here stays. Give all members "
     "the URLs of the cluster that took over"
+)
+NO_SUCCESSOR: Final = (
+    "--follow does not name the cluster that took over, {}: what is here stays. Give it those URLs, or "
+    "give this data up with `standby promote --force` and then `standby retire`"
 )
 _LOG: Final = logging.getLogger("raftkv.following")
 
@@ -161,6 +166,9 @@ class Follower(threading.Thread):
             raise NotAppliedError(FORMER_PRIMARY)
         if standing.state.phase == Phase.RETIRED and not takes_writes(source.client):
             raise NotAppliedError("the cluster to follow takes no writes itself yet")
+        status = read_status(source.client)
+        if is_no_successor(standing, self._endpoints, status.promoted_at if status else 0):
+            raise NotAppliedError(NO_SUCCESSOR.format(standing.state.other))
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(
             self._host.cluster_id
         ):

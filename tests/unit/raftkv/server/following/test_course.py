@@ -11,7 +11,14 @@ from etcdwire.hot import encode_key_value, encode_tombstone
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyState
-from raftkv.server.following.course import Course, NewCopyNeeded, Standing, find_loss, may_go_back
+from raftkv.server.following.course import (
+    Course,
+    NewCopyNeeded,
+    Standing,
+    find_loss,
+    is_no_successor,
+    may_go_back,
+)
 
 SOURCE = 7
 
@@ -111,3 +118,12 @@ def test_only_the_primary_further_on_is_surely_no_step_back() -> None:
     assert may_go_back(following, at(99))
     assert may_go_back(following, at(200, SOURCE + 1))
     assert not may_go_back(Standing(StandbyState(Phase.COPYING), 100), at(99))
+
+
+def test_a_retired_cluster_copies_its_successor_or_a_later_one() -> None:
+    retired = Standing(StandbyState(Phase.RETIRED, other="http://p", source_id=SOURCE), 100)
+    assert not is_no_successor(retired, "http://p", 0)
+    assert not is_no_successor(retired, "http://later", 100)
+    assert is_no_successor(retired, "http://former", 99)
+    given_up = Standing(StandbyState(Phase.RETIRED), 100)
+    assert not is_no_successor(given_up, "http://former", 0)
