@@ -14,6 +14,7 @@ import pytest
 
 from kvclient import Client, RequestError
 from kvclient.archive.folder import list_spans
+from raftkvctl.__main__ import run
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.kit.engines import engine
@@ -322,3 +323,34 @@ def test_a_cluster_that_retires_does_not_go_back_to_its_former_primary(tmp_path:
         wait_told(client, "does not name the cluster that took over")
         assert standby_command(second, "promote", "--force") == 0
         assert client.get("a") == b"new"
+
+
+def test_what_a_copy_replaces_can_be_restored(tmp_path: Path) -> None:
+    """Each time the primary has lost its data, and has written more than before: no guard can tell."""
+    with Cluster("raftkv", tmp_path) as primary, standby_of(primary, tmp_path / "s") as standby:
+        member = standby.directory / standby.members[0].name / "member"
+        for life in range(4):
+            with primary.client() as source, standby.client() as client:
+                wait_equal(client, source)
+            standby.kill()
+            lose_data(primary)
+            primary.start_members()
+            with primary.client() as source:
+                for _ in range(5 + life):
+                    source.put("life", str(life))
+            standby.start_members()
+        with primary.client() as source, standby.client() as client:
+            wait_equal(client, source)
+        kept = sorted(member.glob("before-copy-*"), key=lambda path: path.stat().st_mtime_ns)
+        assert [path.name.partition("revision-")[2] for path in kept] == ["7.db", "8.db"]
+        standby.kill()
+        lose_data(primary)
+        first = primary.members[0]
+        assert run([
+            "snapshot", "restore", str(kept[0]), f"--data-dir={tmp_path / first.name}",
+            f"--name={first.name}", f"--initial-cluster={first.name}={first.peer_url}",
+            f"--initial-advertise-peer-urls={first.peer_url}",
+        ]) == 0  # fmt: skip
+        primary.start_members()
+        with primary.client() as restored:
+            assert restored.get("life") == b"1"

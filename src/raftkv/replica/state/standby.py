@@ -120,8 +120,9 @@ COPY_INCOMPLETE: Final = RequestError(
 )
 START_ANEW: Final = (
     "what is here is an unknown part of the primary's data, so it can neither take writes nor retire. Only "
-    "if the primary is lost for good, start anew: stop all members, delete their data directories, and start "
-    "them without --follow, from a snapshot if you have one (`raftkvctl snapshot restore`)"
+    "if the primary is lost for good, start anew: stop all members, move their data directories away, and "
+    "start them without --follow, from a snapshot if you have one (`raftkvctl snapshot restore`). One of "
+    "them may have what was here before, as member/before-copy-*.db"
 )
 _WRITES: Final = frozenset(
     {

@@ -32,6 +32,7 @@ from raftkv.server.following.course import (
     is_no_successor,
     may_go_back,
 )
+from raftkv.server.following.former_data import keep_former_data
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, Proposals, ask_loop
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
@@ -233,6 +234,11 @@ class Follower(threading.Thread):
             with closing(source.client):
                 source.save_snapshot(self._spool)
             backlog.demand()
+            standing = ask_loop(self._host, self._look)
+            keep_former_data(self._host, standing, self._spool.parent, self._spool.stat().st_size)
+            backlog.demand()
+            if self._is_over.is_set():  # it may have taken writes meanwhile, and retired again
+                raise NotAppliedError("this member follows no more")
             state = self._begin(source_id)
             proposals = Proposals(self._host, term=self._term)
             copy = Copy(state.number, source_id, proposals.submit)

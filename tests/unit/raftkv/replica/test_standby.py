@@ -235,7 +235,7 @@ def test_what_a_cluster_does_not_do_names_its_part() -> None:
     for op in (StandbyOp.PROMOTE, StandbyOp.RETIRE, StandbyOp.HAND_OVER):
         refusal = str(member.do(op, is_forced=True))
         assert "is standby of http://p:2379, being filled" in refusal
-        assert "delete their data directories, and start them without --follow" in refusal
+        assert "move their data directories away, and start them without --follow" in refusal
     primary = Member()
     primary.do(StandbyOp.HAND_OVER, other="http://s:2379", source_id=8)
     assert "is handing over to http://s:2379" in str(primary.do(StandbyOp.BEGIN))

@@ -1,0 +1,89 @@
+"""What a new copy replaces is first kept as a snapshot.
+
+No question to a primary proves that it has all that is here: one that lost its data, or was restored,
+soon has as many revisions again.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import queue
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+from etcdwire.errors import ApiError
+from raftkv.api.host import SnapshotSource
+from raftkv.disk_answers import RESERVE_BYTES, free_bytes, sync
+from raftkv.log.segment import sync_directory
+from raftkv.replica.state.standby import Phase
+from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
+from raftkv.server.following.course import Standing
+from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
+from raftkv.snapshot.export import new_file
+
+PREFIX: Final = "before-copy-"
+FILES_MAX: Final = 2
+"""The copy of a wrong cluster is followed by one of the right cluster, which keeps the wrong data."""
+SYNC_BYTES: Final = 8 << 20
+"""The syncs of the log wait for no more."""
+_FULL: Final = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
+_NO_ROOM: Final = "no room for a snapshot of revision %d, which a copy replaces"
+_LOG: Final = logging.getLogger("raftkv.following")
+
+
+def keep_former_data(host: LoopHost, standing: Standing, member: Path, coming_bytes: int) -> None:
+    """Write a snapshot of all that is here into the member's directory, if the copy leaves room.
+
+    Raises:
+        NotAppliedError, OSError: there is room, and it could not be written.
+    """
+    if standing.state.phase == Phase.COPYING or standing.revision <= 1:
+        return
+    # Both are on the disk twice for a while: as an export and as this file, in the log and in the store.
+    needed_bytes = 2 * (ask_loop(host, host.used_bytes) + coming_bytes + RESERVE_BYTES)
+    if free_bytes(member) < needed_bytes:
+        _LOG.warning(_NO_ROOM, standing.revision)
+        return
+    # An attempt that failed has left the same data: that takes no other file's place.
+    ending = f"-{standing.state.number}-revision-{standing.revision}.db"
+    older = sorted(member.glob(f"{PREFIX}*.db"), key=lambda path: path.stat().st_mtime_ns)
+    target = member / f"{PREFIX}{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}{ending}"
+    if older and older[-1].name.endswith(ending):
+        target = older.pop()
+    try:
+        _write(host, member / f"{SPOOL_PREFIX}former-{threading.get_ident()}", target)
+    except (NotAppliedError, OSError) as error:
+        if not any(text in str(error) for text in _FULL):  # a quota shows only now
+            raise
+        _LOG.warning(_NO_ROOM, standing.revision)
+        return
+    for path in older[: 1 - FILES_MAX]:
+        path.unlink(missing_ok=True)
+    _LOG.warning("a copy replaces all keys: revision %d is kept in %s", standing.revision, target)
+
+
+def _write(host: LoopHost, spool: Path, target: Path) -> None:
+    answer: queue.SimpleQueue[SnapshotSource | ApiError] = queue.SimpleQueue()
+    ask_loop(host, lambda: host.export_snapshot(answer.put))
+    source = answer.get()
+    if isinstance(source, ApiError):
+        raise NotAppliedError(f"what is here stays until a snapshot of it is kept: {source}")
+    try:
+        with new_file(spool) as file:
+            synced_bytes = 0
+            while (piece := source.next_chunk()) is not None:
+                file.write(piece)
+                if file.tell() - synced_bytes >= SYNC_BYTES:
+                    synced_bytes = file.tell()
+                    sync(file.fileno())
+            file.flush()
+            sync(file.fileno())
+        spool.replace(target)
+        sync_directory(target.parent)
+    finally:
+        spool.unlink(missing_ok=True)
+        ask_loop(host, source.close)
