@@ -70,6 +70,8 @@ class RevisionTimes:
         self._is_asking = False
         self._asked_s = self._sure_s = float("-inf")
         self._offset_s = wall_s() - steady_s()
+        self._part = host.machine.standby.number, host.machine.standby.promoted_at
+        """Of the cluster, at the last look."""
 
     def _find_end(self) -> int:
         """The slot after the newest. Up to there revisions grow; behind it is what came before."""
@@ -84,12 +86,22 @@ class RevisionTimes:
         """Ask now, and again whenever a second ends."""
         host = self._host
         host.call_later(1.5 - (self._wall_s() + 0.5) % 1, self.look)
-        if host.machine.standby.phase in (Phase.COPYING, Phase.FOLLOWING):
+        if self._has_followed():
             self._forget()
         elif not self._is_asking and host.leader_id != NO_MEMBER:
             self._is_asking = True
             self._asked_s = self._steady_s()
             host.read(self)
+
+    def _has_followed(self) -> bool:
+        """Whether the cluster was a standby since the last look.
+
+        A member that was away may have missed all of that, from the copy to the promotion.
+        """
+        state = self._host.machine.standby
+        (number, promoted_at), self._part = self._part, (state.number, state.promoted_at)
+        has_missed = state.number != number and state.promoted_at != promoted_at
+        return has_missed or state.phase in (Phase.COPYING, Phase.FOLLOWING)
 
     def applied(self, result: object) -> None:
         """Never called for a read."""

@@ -11,7 +11,7 @@ import pytest
 from etcdwire.changes.segments import Moment
 from etcdwire.changes.times import SLOT_BYTES, pack_moment, unpack_moments
 from kvclient.archive import ArchiveError
-from raftkv.replica.state.standby import Phase
+from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.server.samples.times import RECENT, SLOTS, RevisionTimes
 from raftkvctl.past.noted_times import MemberTimes
 
@@ -27,9 +27,7 @@ class Member:
         self.leader_id = 1
         self.is_cut_off = False
         self.reads: list[Any] = []
-        self.machine: Any = SimpleNamespace(
-            kv=SimpleNamespace(revision=1), standby=SimpleNamespace(phase=Phase.PRIMARY)
-        )
+        self.machine: Any = SimpleNamespace(kv=SimpleNamespace(revision=1), standby=StandbyState())
         self.start()
 
     def start(self) -> None:
@@ -206,6 +204,28 @@ def test_a_standby_knows_times_since_it_took_over(member: Member) -> None:
     assert member.known.find_moment(5) == Moment(NOON + 20, 43, is_late=True)
     with pytest.raises(ArchiveError):
         member.at(5)
+
+
+def test_a_member_that_missed_a_copy_and_a_promotion_forgets_the_former_times(
+    member: Member,
+) -> None:
+    member.live(10, puts=1)
+    member.start()
+    member.machine.standby = StandbyState(number=70, promoted_at=8)
+    member.machine.kv.revision = 8
+    member.live(10, puts=1)
+    with pytest.raises(ArchiveError, match="since when m1 notes times"):
+        member.at(5)
+    assert member.at(15) == 13
+
+
+def test_a_retired_cluster_that_takes_writes_again_keeps_its_times(member: Member) -> None:
+    member.live(10, puts=1)
+    member.machine.standby = StandbyState(Phase.RETIRED, number=70)
+    member.live(1)
+    member.machine.standby = StandbyState(number=70, promoted_at=11)
+    member.live(10, puts=1)
+    assert member.at(5) == 6
 
 
 def test_clocks_that_differ_are_found() -> None:
