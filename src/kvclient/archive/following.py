@@ -75,9 +75,18 @@ class RowCursor(Cursor):
             DivergedError: the cluster has another history.
         """
         found = None if self._fragments else read_rows(body)
-        if found is None:
-            return self._take_unusual(body, endpoint)
-        return m.WatchResponse() if self.take_rows(*found) else None
+        if found is not None:
+            return m.WatchResponse() if self.take_rows(*found) else None
+        answer = self._take_unusual(body, endpoint)
+        events = answer.events if answer else []
+        leases = {event.kv.lease for event in events if event.kv and event.kv.lease}
+        try:
+            rows = list(rows_of(events))
+        except ValueError as error:
+            raise ArchiveError(f"{error}; then run the command again") from None
+        if not self.take_rows(rows, leases):
+            self.taken = [], set()
+        return answer
 
     def take_rows(self, rows: list[Row], leases: set[int]) -> bool:
         """Take whole revisions; whether any of them is new.
@@ -98,15 +107,13 @@ class RowCursor(Cursor):
         """Only what was taken counts."""
 
     def _take_unusual(self, body: bytes, endpoint: str) -> m.WatchResponse | None:
-        answer = super().take(body, endpoint)
-        events = answer.events if answer else []
-        leases = {event.kv.lease for event in events if event.kv and event.kv.lease}
+        """Put fragments together, with the revision that comes again; nothing is taken yet."""
+        next_revision = self.next_revision
+        self.next_revision -= 1
         try:
-            rows = list(rows_of(events))
-        except ValueError as error:
-            raise ArchiveError(f"{error}; then run the command again") from None
-        self.taken, self._newest = (rows, leases), rows or self._newest
-        return answer
+            return super().take(body, endpoint)
+        finally:
+            self.next_revision = next_revision
 
     def _compare(self, rows: list[Row]) -> None:
         """Compare what was taken before with what the cluster has there now."""

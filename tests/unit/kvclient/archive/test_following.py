@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from itertools import combinations, pairwise
 
 import pytest
 
@@ -40,6 +41,27 @@ def test_a_large_revision_that_comes_again_is_compared_in_linear_time() -> None:
     with pytest.raises(DivergedError, match="another revision 5"):
         cursor.take_rows([*rows[:-1], (rows[-1][0], encode_tombstone(b"other", 5))], set())
     assert time.process_time() - began < 2, "60,000 times 60,000 comparisons take a minute"
+
+
+def put(key: bytes, revision: int) -> m.Event:
+    return m.Event(kv=m.KeyValue(key, revision, revision, 1))
+
+
+def take_in_fragments(cursor: RowCursor, events: list[m.Event], cuts: tuple[int, ...]) -> None:
+    for first, end in pairwise((0, *cuts, len(events))):
+        cursor.take(encode(m.WatchResponse(fragment=end < len(events), events=events[first:end])))
+
+
+@pytest.mark.parametrize("cuts", [one for n in range(4) for one in combinations((1, 2, 3), n)])
+def test_histories_are_compared_however_an_answer_is_cut(cuts: tuple[int, ...]) -> None:
+    """Who has much to catch up on gets fragments."""
+    last, later = [put(b"a", 5), put(b"b", 5)], [put(b"c", 6), put(b"d", 7)]
+    collector = Collector(6, newest=list(rows_of(last)))
+    cursor = RowCursor(collector)
+    take_in_fragments(cursor, [*last, *later], cuts)
+    assert (cursor.taken[0], cursor.next_revision) == (list(rows_of(later)), 8)
+    with pytest.raises(DivergedError, match="another revision 5"):
+        take_in_fragments(RowCursor(collector), [last[0], put(b"other", 5), *later], cuts)
 
 
 def test_a_lease_without_an_answer_is_told_of_in_the_next_segment() -> None:
