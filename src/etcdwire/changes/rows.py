@@ -28,6 +28,11 @@ def revision_of(row: Row) -> int:
     return row[0] >> REVISION_SHIFT
 
 
+def change_of(row: Row) -> tuple[int, bytes]:
+    """A row without its place: where a compaction took others of its revision, a watch tells another."""
+    return row[0] & 1, row[1]
+
+
 def key_of(row: bytes) -> bytes:
     """The key of an encoded KeyValue: field 1 comes first, as we write it."""
     length = row[1]

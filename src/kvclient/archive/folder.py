@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Final
 
-from etcdwire.changes.rows import Row, revision_of
+from etcdwire.changes.rows import Row, change_of, revision_of
 from etcdwire.changes.segments import (
     HEADER_BYTES,
     SUFFIX,
@@ -337,4 +337,4 @@ class History:
 
 def _is_same(one: Row, other: Row) -> bool:
     """Whether two rows of a revision tell of the same change."""
-    return one[1] == other[1] and one[0] & 1 == other[0] & 1
+    return change_of(one) == change_of(other)

@@ -11,7 +11,7 @@ from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
-from etcdwire.changes.rows import Row, lease_of, revision_of, rows_of
+from etcdwire.changes.rows import Row, change_of, lease_of, revision_of, rows_of
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError
@@ -118,8 +118,9 @@ class RowCursor(Cursor):
     def _compare(self, rows: list[Row]) -> None:
         """Compare what was taken before with what the cluster has there now."""
         last = self.next_revision - 1
-        newest = {row for row in self._newest if revision_of(row) == last}
-        if newest and any(row not in newest for row in rows if revision_of(row) == last):
+        newest = {change_of(row) for row in self._newest if revision_of(row) == last}
+        again = (change_of(row) for row in rows if revision_of(row) == last)
+        if newest and not newest.issuperset(again):
             raise DivergedError(
                 f"the cluster has another revision {last} than the archive: {REMEDY}"
             )

@@ -11,7 +11,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from etcdwire import messages as m
-from etcdwire.changes.rows import Row, encode_rows, revision_of
+from etcdwire.changes.rows import Row, change_of, encode_rows, revision_of
 from etcdwire.data_classes import frozen
 from raftkv.auth.v2_state import is_v2_row
 from raftkv.backend import schema
@@ -131,7 +131,7 @@ class Course:
         self._number = state.number
         self._endpoints = endpoints
         self._source_id = state.source_id
-        self._last_rows = frozenset(standing.last_rows or ())
+        self._last_rows = frozenset(map(change_of, standing.last_rows or ()))
         self.revision = standing.revision
         """The last one that was turned into a command."""
 
@@ -172,7 +172,7 @@ class Course:
         count = bisect_right(rows, self.revision, key=revision_of)
         last = rows[bisect_left(rows, self.revision, hi=count, key=revision_of) : count]
         # Some of the revision may be compacted there, or all of it here.
-        if self._last_rows and not self._last_rows.issuperset(last):
+        if self._last_rows and not self._last_rows.issuperset(map(change_of, last)):
             raise NewCopyNeeded(f"the primary has another revision {self.revision}")
         if count < len(rows):
             self._last_rows = frozenset()

@@ -64,6 +64,14 @@ def test_histories_are_compared_however_an_answer_is_cut(cuts: tuple[int, ...]) 
         take_in_fragments(RowCursor(collector), [last[0], put(b"other", 5), *later], cuts)
 
 
+def test_a_revision_whose_deletions_were_compacted_is_the_same() -> None:
+    """An etcd before 3.4.34 and 3.5.16 has only the other changes of the compacted revision."""
+    last = [m.Event(1, m.KeyValue(b"a", mod_revision=5)), put(b"b", 5)]
+    cursor = RowCursor(Collector(6, newest=list(rows_of(last))))
+    take_in_fragments(cursor, [last[1], put(b"c", 6)], ())
+    assert cursor.next_revision == 7
+
+
 def test_a_lease_without_an_answer_is_told_of_in_the_next_segment() -> None:
     collector = Collector(2)
     told = []

@@ -55,6 +55,12 @@ def test_another_last_revision_is_another_history() -> None:
         list(course(5, put(5)).take(SOURCE, [put(5, b"other"), put(6)]))
 
 
+def test_a_last_revision_whose_deletions_were_compacted_is_the_same() -> None:
+    number, row = put(5)
+    made = course(5, (number | 1, encode_tombstone(b"gone", 5)), (number | 2, row))
+    assert revisions(list(made.take(SOURCE, [put(5), put(6)]))) == [6]
+
+
 def test_what_is_compacted_here_is_compacted_at_the_primary() -> None:
     """Nothing else tells histories apart where a compaction may have taken the last revision."""
     state = StandbyState(Phase.FOLLOWING, number=3, source_id=SOURCE)
