@@ -181,8 +181,21 @@ class Following:
                     if self._measure_wait() <= 0:  # nobody knows whether the cluster comes back
                         self._finish()
                     self._renew_login()
+        except RequestError:
+            self._report_rest()
+            raise
         finally:
             self._finish()
+
+    def _report_rest(self) -> None:
+        """Name the changes that a cluster has refused because it has retired."""
+        with contextlib.suppress(Unavailable):
+            part, first = read_part(self._client), self._collector.next_revision
+            if part.phase == "retired" and part.header and part.header.revision >= first:
+                self._report(
+                    f"revisions {first} to {part.header.revision} are not archived: a cluster that has "
+                    "retired tells them only a user with the role root, and only if none is compacted"
+                )
 
     def _renew_login(self) -> None:
         """An etcd that was restored gives no answer to a token from before. No segment waits for this."""
@@ -274,16 +287,25 @@ def _read(
                 continue
             return
 
-    try:
-        with contextlib.suppress(RequestError):  # etcd, a user without the right, or a compaction
+    def pull() -> None:
+        # etcd, a user without the right, a login that has ended, or a compaction
+        with contextlib.suppress(RequestError):
             for batch in _pull(client, cursor, ended):
                 pass_on(batch)
+
+    try:
+        pull()
         if ended.is_set():
             return
-        for _ in watch.answers():
-            pass_on(cursor.taken)
-            if ended.is_set():
-                return
+        try:
+            for _ in watch.answers():
+                pass_on(cursor.taken)
+                if ended.is_set():
+                    return
+        except RequestError as error:
+            if not isinstance(error, CompactedError):
+                pull()  # a cluster that retires ends watches, also those that are behind
+            raise
     except Exception as error:  # noqa: BLE001 - who takes the changes must not wait for ever
         put(error)
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import signal
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import History, list_spans
+from raftkvctl.__main__ import run
 from tests.integration.daemon.test_archive import start_archive, stop_archive
 from tests.integration.daemon.test_standby import standby_command, standby_of, time_of, wait_equal
+from tests.integration.daemon.test_standby_of_lost_primary import ROOT, guarded_pair
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
@@ -60,6 +63,42 @@ def test_the_last_changes_of_a_retired_primary_are_kept(
             archiver.kill()
             archiver.communicate()
     assert read_leases(changes, last) == GRANTS
+
+
+@pytest.mark.parametrize("user", ["root", "reader"])
+def test_a_watch_that_is_behind_at_a_retirement_hides_no_changes(
+    user: str, tmp_path: Path
+) -> None:
+    """An archiver watches without the role root, and after its login has ended once."""
+    changes = tmp_path / "changes"
+    with guarded_pair("raftkv", tmp_path) as (primary, standby), primary.client(**ROOT) as source:
+        source.user_add("reader", "secret")
+        source.role_add("reader")
+        source.user_grant_role("reader", "reader")
+        as_root = ["--user=root:secret", "--endpoints"]
+        grant = ["role", "grant-permission", "reader", "read", "", "--prefix"]
+        assert run([*as_root, primary.endpoints[0], *grant]) == 0
+        archiver = start_archive(primary.endpoints, changes, f"--user={user}:secret")
+        try:
+            source.put("a", "2")
+            wait_for(lambda: list_spans(changes), 20, "it has archived")
+            source.user_change_password("root", "secret")
+            watchers = partial(primary.members[0].read_metric, "etcd_debugging_mvcc_watcher_total")
+            wait_for(watchers, 20, "it watches")
+            archiver.send_signal(signal.SIGSTOP)
+            last = [source.put("a", bytes(1 << 20)) for _ in range(40)][-1]
+            with standby.client(**ROOT) as client:
+                wait_equal(client, source)
+            assert run([*as_root, standby.endpoints[0], "standby", "promote"]) == 0
+            archiver.send_signal(signal.SIGCONT)
+            said = archiver.communicate(timeout=60)[1]
+        finally:
+            archiver.kill()
+            archiver.communicate()
+    end = find_end(list_spans(changes))
+    assert "took over" in said
+    assert (end == last) == (user == "root")
+    assert (f"revisions {end + 1} to {last} are not archived" in said) == (user != "root")
 
 
 def test_leases_have_their_time_in_the_archive_of_a_standby(tmp_path: Path) -> None:
