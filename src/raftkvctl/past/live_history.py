@@ -59,7 +59,7 @@ def read_changes(
     Raises:
         CompactedError: the first revision is compacted.
     """
-    if first > last:
+    if max(first, 2) > last:  # the first revision has no change
         return
     has_progress = orders_progress(client.status().version)
     # Without progress only the last revision itself shows the end, and it may be any key's.

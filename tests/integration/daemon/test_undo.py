@@ -316,3 +316,12 @@ def test_a_time_is_exact_although_the_leader_was_frozen(tmp_path: Path, capsys: 
             for made, (sent_s, done_s) in writes.items():
                 assert sent_s < second + OFF_S if made <= revision else done_s > second - OFF_S
         assert told >= 3
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+def test_a_cluster_without_any_change_has_no_history(
+    engine: str, tmp_path: Path, capsys: Output
+) -> None:
+    with Cluster(engine, tmp_path) as empty:
+        assert run(["--endpoints", empty.endpoints[0], "history", "a"]) == 0
+    assert not capsys.readouterr().out
