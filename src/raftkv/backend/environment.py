@@ -190,8 +190,8 @@ class Environment:
                     there = cursor.set_range(after) and (cursor.key() != after or cursor.next())
                 else:
                     there = cursor.first()
-                for key, value in islice(cursor if there else (), rows_max):
-                    found.append((key, value))
+                for key, value in islice(cursor, rows_max if there else 0):
+                    found.append((bytes(key), bytes(value)))
                     size += len(key) + len(value)
                     if size >= bytes_max:
                         break
