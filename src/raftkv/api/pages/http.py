@@ -112,7 +112,7 @@ class HttpReply(Protocol):
         """Bytes not yet taken by the network."""
 
     def on_close(self, callback: Callable[[], None]) -> None:
-        """Call this (no arguments) when the client goes away before the end."""
+        """Call this (no arguments) when the client goes away, or an answer in pieces ends."""
 
     @property
     def is_open(self) -> bool:

@@ -108,6 +108,8 @@ class PlainReply:
         self._stream_id = stream_id
         self._is_head = is_head
         self._is_done = False
+        self._is_streaming = False
+        self._on_close: Callable[[], None] | None = None
 
     @property
     def is_open(self) -> bool:
@@ -127,6 +129,7 @@ class PlainReply:
 
     def start(self, status: int, headers: Headers) -> None:
         """Begin an answer in pieces."""
+        self._is_streaming = True
         self._codec.session.send_head(self._stream_id, _head_block(status, headers, None))
         self._codec.touch()
 
@@ -153,11 +156,20 @@ class PlainReply:
 
     def on_close(self, callback: Callable[[], None]) -> None:
         """Remember the callback."""
-        self._codec.set_closer(self._stream_id, callback)
+        self._on_close = callback
+        self._codec.set_closer(self._stream_id, self._close)
+
+    def _close(self) -> None:
+        on_close, self._on_close = self._on_close, None
+        if on_close is not None:
+            on_close()
 
     def _end(self) -> None:
         self._is_done = True
         self._codec.drop_closer(self._stream_id)
+        if self._is_streaming:
+            self._close()
+        self._on_close = None
 
 
 def _head_block(status: int, headers: Headers, length: int | None) -> bytes:
