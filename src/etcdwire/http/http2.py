@@ -173,6 +173,7 @@ class ServerSession:
     def close(self) -> None:
         """Let go of the handler, which has this session: nothing may be received any more."""
         del self._handler
+        self.streams.clear()  # who still answers sees that nobody listens
 
     # --- bytes in -------------------------------------------------------------------------
 

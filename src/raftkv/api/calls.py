@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError
 from raftkv.api.host import Host, error_of
@@ -11,6 +11,9 @@ from raftkv.auth.rights import Rights
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import find_read_refusal
+
+UNREAD_BYTES_MAX: Final = 64 << 20
+"""Of a stream that cannot catch up from the store: it ends if its client leaves more unread."""
 
 
 class Identity:
@@ -85,7 +88,7 @@ class Call(Protocol):
         """Who calls; None while auth is off, and for methods that are open to all."""
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
-        """Call this when the caller gives up; None when it no longer matters.
+        """Call this when the caller gives up, at once if it has; None when it no longer matters.
 
         Only for calls that wait for others or take long: the rest is answered all the same.
         """

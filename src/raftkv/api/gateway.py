@@ -180,7 +180,9 @@ class _JsonCall:
         What merely takes long is answered all the same: a client of HTTP/1.1 that has closed its
         half of the connection may still listen.
         """
-        if callback is not None and not isinstance(callback, LongCall):
+        if callback is not None and not self._reply.is_open:
+            callback()
+        elif callback is not None and not isinstance(callback, LongCall):
             self._is_waiting = True
             self._reply.on_close(callback)
         elif self._is_waiting:

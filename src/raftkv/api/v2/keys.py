@@ -12,6 +12,7 @@ from typing import Final
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError
 from etcdwire.texts.forms import FormError, parse_form
 from etcdwire.texts.json_v2 import NodeTexts, encode_error
+from raftkv.api.calls import UNREAD_BYTES_MAX
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
 from raftkv.api.v2 import access as v2_access
@@ -307,6 +308,8 @@ def _answer_get(host: Host, reply: HttpReply, p: Parameters) -> None:
 
 
 def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
+    if not reply.is_open:  # the client left while its login was checked
+        return
     history, tree = host.machine.history_v2, host.machine.tree
     opened_at = tree.index
     head = _headers(host, opened_at)
@@ -333,7 +336,7 @@ def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> 
     reply.on_close(closed)
     while found is not None:
         call.deliver(found)
-        if not p.stream:
+        if not reply.is_open:
             return
         found = history.find(p.path, found.store_index + 1, tree.index, recursive=p.recursive)
     history.add(waiter)
@@ -392,7 +395,7 @@ class _WaitCall:
         if not self._reply.is_open:  # the right to it was lost just now
             return
         self._reply.send(self._texts.encode_event(event.action, event.node, event.previous))
-        if not self._stream:
+        if not self._stream or self._reply.pending_bytes() > UNREAD_BYTES_MAX:
             self._reply.finish()
 
 

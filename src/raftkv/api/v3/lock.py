@@ -18,7 +18,15 @@ from etcdwire.errors import PERMISSION_DENIED, USER_EMPTY, ApiError, Code, Reque
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import decode, decode_request, encode
 from raftkv.api.access import Caller, identify
-from raftkv.api.calls import BodyWriter, Call, GatheredBody, Identity, find_stale_refusal, read
+from raftkv.api.calls import (
+    UNREAD_BYTES_MAX,
+    BodyWriter,
+    Call,
+    GatheredBody,
+    Identity,
+    find_stale_refusal,
+    read,
+)
 from raftkv.api.host import Host, error_of
 from raftkv.api.v3 import kv as v3_kv
 from raftkv.api.v3 import lease as v3_lease
@@ -33,6 +41,7 @@ _SESSION_EXPIRED: Final = RequestError(Code.UNKNOWN, "mutex: session is expired"
 _NO_LEADER: Final = RequestError(Code.UNKNOWN, "election: no leader")
 _NOT_LEADER: Final = RequestError(Code.UNKNOWN, "election: not leader")
 _MISSING_LEADER: Final = RequestError(Code.UNKNOWN, '"leader" field must be provided')
+_UNREAD: Final = RequestError(Code.RESOURCE_EXHAUSTED, "election: too many answers were not read")
 
 
 class _Step:
@@ -101,6 +110,7 @@ class _Candidacy:
         self._value = value
         self._won = won
         self._watchers: list[Watcher] = []
+        self._is_gone = False
         self.lease = lease
         self.seen_at = 0
         """The revision at which the place was taken, or the last wait ended: what is answered."""
@@ -166,7 +176,10 @@ class _Candidacy:
         if before is None:
             self._won(self)
             return
-        self._call.on_close(self._give_up)
+        self._call.on_close(self._note_gone)
+        if self._is_gone:
+            self._withdraw()
+            return
         for key in (before.key, self.key):
             watcher = Watcher(self, 0, key, b"", host.machine.kv.revision + 1, no_put=True)
             self._watchers.append(watcher)
@@ -233,6 +246,31 @@ class _Candidacy:
         if self._watchers:
             self._give_up()
             self._call.fail(error)
+
+    def _note_gone(self) -> None:
+        self._is_gone = True
+        if self._watchers:
+            self._give_up()
+
+    def _withdraw(self) -> None:
+        """The caller left before its wait began: leave the queue while another is still in front.
+
+        This member may have been cut off for long, and the caller have won through another one.
+        """
+        before = _first(self._host, self._prefix, self.revision)
+        own = self._host.machine.kv.numbers(self.key)[1]
+        if before is None or own != self.revision:
+            return
+        guards = [
+            m.Compare(target=m.CompareTarget.CREATE, key=key, create_revision=created)
+            for key, created in ((before.key, before.create_revision), (self.key, own))
+        ]
+        txn = m.TxnRequest(
+            guards, [m.RequestOp(request_delete_range=m.DeleteRangeRequest(self.key))]
+        )
+        with suppress(ApiError):
+            again = _Step(_Nobody(self._identify()), lambda _: self._withdraw())
+            v3_kv.txn(self._host, again, encode(txn))
 
     def _give_up(self) -> None:
         """The caller is gone: leave the queue. Without the right to, the lease will end it."""
@@ -436,9 +474,11 @@ class Observation:
             self._show(found)
 
     def _show(self, found: m.KeyValue) -> None:
-        if found.mod_revision != self._shown.mod_revision:
+        if found.mod_revision != self._shown.mod_revision and self._stream.is_open:
             self._shown = found
             self._stream.send(encode(ml.LeaderResponse(_header(self._host), found)))
+            if self._stream.pending_bytes() > UNREAD_BYTES_MAX:
+                self._stream.finish(_UNREAD)
 
     def deliver(self, delivery: Delivery, watch_ids: Sequence[int]) -> None:
         """Something changed below the name (as a stream of the hub).

@@ -45,8 +45,10 @@ class UnaryCall:
         """See ``calls.Call``."""
         if callback is None:
             self._codec.drop_closer(self._stream_id)
-        else:
+        elif self._stream_id in self._codec.session.streams:
             self._codec.set_closer(self._stream_id, partial(self._give_up, callback))
+        else:
+            self._give_up(callback)
 
     def _give_up(self, callback: Callable[[], None]) -> None:
         """The caller went away while the call waited for others: it gets no answer."""

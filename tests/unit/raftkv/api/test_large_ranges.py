@@ -84,7 +84,10 @@ def test_nothing_of_a_large_range_waits_for_the_collector() -> None:
 def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() -> None:
     member, ended = filled(), []
     session = SimpleNamespace(
-        header_list_bytes=1 << 16, end=lambda _, block: ended.append(block), send_head=Mock()
+        header_list_bytes=1 << 16,
+        end=lambda _, block: ended.append(block),
+        send_head=Mock(),
+        streams={1: None},
     )
     carrier = Mock(session=session, expired=set(), begun={})
     call = UnaryCall(carrier, 1, member.figures.methods[RANGE_PATH])
