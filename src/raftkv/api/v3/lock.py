@@ -204,14 +204,14 @@ class _Candidacy:
     def _check_if_waiting(self) -> None:
         """Confirm with the leader first: a member that lags may not know that the place is lost."""
         if self._watchers:
-            self._host.read(_Confirmation(self._confirmed, self._fail))
+            self._host.read(_Confirmation(self._confirmed, self.leave))
 
     def _confirmed(self) -> None:
         if not self._watchers:
             return
         refusal = find_stale_refusal(self._host)
         if refusal is not None:
-            self._fail(refusal)
+            self.leave(refusal)
             return
         try:
             identity = self._identify()
@@ -220,7 +220,7 @@ class _Candidacy:
             ):
                 raise PERMISSION_DENIED.copy()
         except ApiError as error:
-            self._fail(error)
+            self.leave(error)
             return
         self.seen_at = self._host.machine.kv.revision
         self._check()
@@ -241,7 +241,7 @@ class _Candidacy:
             raise PERMISSION_DENIED.copy()
         return Identity(before.name, auth.revision, rights)
 
-    def _fail(self, error: ApiError) -> None:
+    def leave(self, error: ApiError) -> None:
         """Whose turn it is cannot be confirmed: leave the queue, as etcd does."""
         if self._watchers:
             self._give_up()
@@ -439,20 +439,23 @@ class Observation:
     def _begin(self, prefix: bytes) -> None:
         if not self._stream.is_open:
             return
-        host = self._host
-        refusal = find_stale_refusal(host)
+        revision = self._host.machine.kv.revision
+        self._watcher = Watcher(self, 0, prefix, prefix_end(prefix), revision + 1)
+        self._look_anew(self._watcher)
+
+    def _look_anew(self, watcher: Watcher) -> None:
+        """Go on from a state of which nothing was checked: it may have no keys yet, or other rights."""
+        refusal = find_stale_refusal(self._host)
         if refusal is not None:
             self._stream.finish(refusal)
             return
-        end = prefix_end(prefix)
-        self._watcher = Watcher(self, 0, prefix, end, host.machine.kv.revision + 1)
         self.recheck()
         if self._stream.is_open:
-            host.machine.hub.add(self._watcher)
+            self._host.machine.hub.add(watcher)
             self._look()
 
     def leave(self, error: ApiError) -> None:
-        """The keys that are watched here are replaced by those of another cluster."""
+        """See ``host.Listener``."""
         self._stream.finish(error)
 
     def recheck(self) -> None:
@@ -495,8 +498,7 @@ class Observation:
 
     def catch_up_later(self, watcher: Watcher) -> None:
         """The state was replaced by a snapshot: check again (as a stream of the hub)."""
-        self._host.machine.hub.add(watcher)
-        self._look()
+        self._look_anew(watcher)
 
     def close(self) -> None:
         """The call ended."""
