@@ -92,9 +92,9 @@ def read_document(text: bytes) -> Any:
     try:
         whole = text.decode(json.detect_encoding(text), "replace").lstrip(" \t\r\n")
         data, _ = _DECODER.raw_decode(whole)
+        return _without_surrogates(data) if _HALF_ESCAPE.search(whole) else data
     except (ValueError, RecursionError) as error:
         raise JsonError(str(error)) from None
-    return _without_surrogates(data) if _HALF_ESCAPE.search(whole) else data
 
 
 _DECODER: Final = json.JSONDecoder()

@@ -25,7 +25,8 @@ from etcdwire.errors import (
     USER_EMPTY,
     ApiError,
 )
-from raftkv.api.calls import BodyWriter, Call, Identity
+from etcdwire.protobuf import DecodeError
+from raftkv.api.calls import BodyWriter, Call, Identity, undecodable
 from raftkv.api.host import Host
 from raftkv.auth.rights import Rights
 from raftkv.replica.effects import Rejected
@@ -251,6 +252,8 @@ class GuardedCall:
             self.run()
         except ApiError as error:
             self._call.fail(error)
+        except DecodeError as error:
+            self._call.fail(undecodable(error))
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """See ``Call``."""

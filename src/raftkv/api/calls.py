@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError
+from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError, Code
+from etcdwire.protobuf import DecodeError
 from raftkv.api.host import Host, error_of
 from raftkv.auth.rights import Rights
 from raftkv.replica.codecs.commands import encode_as_user
@@ -132,6 +133,11 @@ class AlteredCall:
     def fail(self, error: ApiError) -> None:
         """Answer with an error."""
         self._call.fail(error)
+
+
+def undecodable(error: DecodeError) -> ApiError:
+    """What a client hears of bytes that are no message."""
+    return ApiError(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
 def propose(host: Host, call: Call, command: bytes) -> None:

@@ -123,7 +123,7 @@ class JwtTokens:
             if float(claims["exp"]) <= now_s:
                 return None
             return Claims(str(claims["username"]), int(claims["revision"]))
-        except (ValueError, KeyError, TypeError, AttributeError, binascii.Error):
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error):
             return None
 
     def _hash(self) -> hashes.HashAlgorithm:

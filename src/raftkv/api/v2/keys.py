@@ -230,9 +230,10 @@ def _number(fields: dict[str, str], name: str, number: int) -> int:
     text = fields.get(name)
     if text is None:
         return 0
-    if not (text.isascii() and text.isdigit()) or int(text) >= 1 << 64:
+    digits = text.lstrip("0")[:21] or "0"  # too large then, and ``int`` refuses thousands of them
+    if not (text.isascii() and text.isdigit()) or int(digits) >= 1 << 64:
         raise V2Error(number, f'invalid value for "{name}"')
-    return int(text)
+    return int(digits)
 
 
 def _switch(fields: dict[str, str], name: str) -> bool:
@@ -284,10 +285,10 @@ def _to_command(host: Host, method: str, p: Parameters) -> CommandV2:
 def _get(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
     if p.quorum:  # as in etcd it beats "wait": the answer is what there is
         host.read(_ReadWaiter(host, request, reply, partial(_answer_get, host, reply, p)))
-    elif p.wait:
-        _wait(host, request, reply, p)
-    else:
+    elif not p.wait:
         _answer_get(host, reply, p)
+    elif reply.is_open:  # else the client left while its login was checked
+        _wait(host, request, reply, p)
 
 
 def _answer_get(host: Host, reply: HttpReply, p: Parameters) -> None:
@@ -308,8 +309,6 @@ def _answer_get(host: Host, reply: HttpReply, p: Parameters) -> None:
 
 
 def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
-    if not reply.is_open:  # the client left while its login was checked
-        return
     history, tree = host.machine.history_v2, host.machine.tree
     opened_at = tree.index
     head = _headers(host, opened_at)
@@ -355,6 +354,11 @@ class _WaitRight:
         self._request = request
         self._reply = reply
 
+    def leave(self, error: ApiError) -> None:
+        """See ``host.Listener``; version 2 has no word for an error within an answer."""
+        del error
+        self._reply.abort()
+
     def recheck(self) -> None:
         """See ``host.Recheckable``."""
         if self._host.machine.v2_auth.enabled:
@@ -389,6 +393,11 @@ class _WaitCall:
         self._reply = reply
         self._texts = texts
         self._stream = stream
+
+    def leave(self, error: ApiError) -> None:
+        """See ``host.Listener``; version 2 has no word for an error within an answer."""
+        del error
+        self._reply.abort()
 
     def deliver(self, event: EventV2) -> None:
         """Send one event; the first is the last unless the client streams."""

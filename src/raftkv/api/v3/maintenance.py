@@ -19,7 +19,7 @@ from raftkv.replica.state.standby import describe
 from raftkv.store.upkeep.hashes import KeyValueHash
 from raftkv.values import NO_MEMBER, MemberId
 
-_VERSION: Final = re.compile(r"\d+\.\d+(\.\d+)?", re.ASCII)
+_VERSION: Final = re.compile(r"\d{1,19}\.\d{1,19}(\.\d{1,19})?", re.ASCII)
 _MAJOR, _MINOR = map(int, CLUSTER_VERSION.split(".")[:2])
 _OLDER: Final = [_MAJOR, _MINOR - 1]
 """The only version that etcd goes back to."""

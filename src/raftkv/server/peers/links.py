@@ -657,6 +657,6 @@ def _describe_level(level: int, host: PeerHost) -> str:
 def _read_json(line: bytes) -> dict[str, Any]:
     try:
         data = json.loads(line)
-    except ValueError:
+    except (ValueError, RecursionError):
         return {}
     return data if isinstance(data, dict) else {}

@@ -13,7 +13,7 @@ from etcdwire.errors import ApiError, Code
 from etcdwire.http import frames, grpc
 from etcdwire.protobuf import DecodeError
 from raftkv.api.audit.lines import AuditSink, Sender, request_of_put
-from raftkv.api.calls import BodyWriter
+from raftkv.api.calls import BodyWriter, undecodable
 from raftkv.server import limits
 from raftkv.server.protocols.http2_carrier import CallCarrier
 from raftkv.server.protocols.timed_call import Counter
@@ -23,11 +23,6 @@ MESSAGE_BYTES_MAX: Final = (1 << 32) - 1
 _LOG: Final = logging.getLogger("raftkv.http2")
 _TRAILERS_OK: Final = grpc.TRAILERS_OK
 _RESPONSE_HEADERS: Final = grpc.RESPONSE_HEADERS
-
-
-def undecodable(error: DecodeError) -> ApiError:
-    """What a client hears of bytes that are no message."""
-    return ApiError(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
 class UnaryCall:

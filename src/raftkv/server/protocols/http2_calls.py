@@ -21,7 +21,7 @@ from etcdwire.protobuf import DecodeError
 from raftkv.api.access import Level, admit, caller_of, dispatch
 from raftkv.api.audit.calls import audit, audit_messages, sender_of
 from raftkv.api.audit.lines import NO_SENDER, PUT, Sender
-from raftkv.api.calls import Call
+from raftkv.api.calls import Call, undecodable
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import MethodCounter
 from raftkv.api.pages.http import TEXT, Feed, HttpRequest, split_target, streams_body
@@ -44,7 +44,7 @@ from raftkv.api.v3.lease import KeepAliveStream
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.watch import WatchStream
 from raftkv.server.protocols.deadlines import Deadlines
-from raftkv.server.protocols.grpc_calls import AuditedPut, StreamedCall, UnaryCall, undecodable
+from raftkv.server.protocols.grpc_calls import AuditedPut, StreamedCall, UnaryCall
 from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.protocols.http2_carrier import PlainReply, Session
 from raftkv.server.protocols.timed_call import Counter, TimedCall

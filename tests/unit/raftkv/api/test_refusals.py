@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import gc
 import weakref
+from typing import Any
 
 import pytest
 
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire.protobuf import Message
-from tests.kit.one_member import OneMember
+from raftkv.api.access import Caller
+from raftkv.api.pages import plain
+from raftkv.api.pages.http import HttpRequest
+from tests.kit.one_member import METHODS, HttpAnswer, OneMember
 
 
 @pytest.mark.parametrize(
@@ -34,3 +38,31 @@ def test_a_refusal_keeps_nothing(name: str, request_: Message) -> None:
     del member
     gc.collect()
     assert gone() is None
+
+
+def test_what_is_no_message_is_refused_when_the_call_is_repeated() -> None:
+    """It is decoded only once this member knows the login."""
+    member = OneMember()
+    member.machine.auth.enabled = True
+    answer = member.call_bytes(METHODS["Put"], b"\xff\xff", Caller("ahead.99"))
+    member.machine.auth.enabled = False
+    member.deliver()
+    assert answer.error is not None
+    assert answer.error.message.startswith("grpc: error unmarshalling request")
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "body"),
+    [
+        ("/v2/keys/k", "ttl=" + "9" * 5000, b""),
+        ("/v2/keys/k", "prevIndex=" + "9" * 5000, b""),
+        ("/v3/kv/put", "", b"[" * 600 + rb'"\ud800"' + b"]" * 600),
+        ("/v3/maintenance/downgrade", "", b'{"version":"3.%b"}' % (b"9" * 5000)),
+    ],
+    ids=["ttl", "index", "nested", "version"],
+)
+def test_what_is_beyond_python_s_own_limits_is_refused(path: str, query: str, body: bytes) -> None:
+    member: Any = OneMember()
+    answer: Any = HttpAnswer()
+    plain.handle(member, HttpRequest("POST", path, query, {}, body), answer)
+    assert answer.status == 400

@@ -107,6 +107,8 @@ def test_a_signed_token_says_who_and_until_when(method: str) -> None:
     assert verifier.verify(f"{none}.{body}.", 1.0) is None
     for nonsense in ("", ".", "..", "a.b.c", token[:-2], "ä.ö.ü", f"{head}.{body}.{'A' * 500}"):
         assert verifier.verify(nonsense, 1.0) is None
+    nested = base64.urlsafe_b64encode(b"[" * 45_000).decode()
+    assert verifier.verify(f"{nested}.{body}.{signature}", 1.0) is None
 
 
 def test_a_certificate_is_as_good_as_its_public_key(tmp_path: Path) -> None:
