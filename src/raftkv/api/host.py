@@ -87,7 +87,14 @@ class Passwords(Protocol):
         """
 
 
-class Recheckable(Protocol):
+class Listener(Protocol):
+    """A client's call that is told what is applied."""
+
+    def leave(self, error: ApiError) -> None:
+        """End the call: it cannot be told all that it should."""
+
+
+class Recheckable(Listener, Protocol):
     """Something open that rests on a user's rights."""
 
     def recheck(self) -> None:

@@ -1,18 +1,28 @@
 """Delivery of results to clients: a bug in one answer costs one client its answer.
 
-What was applied stays applied, and the rest of a step must happen, so nothing is passed on.
+What was applied stays applied, and the rest of a step must happen, so nothing is passed on. A
+stream that fails is ended: it must neither miss an event nor outlive a right.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import starmap
-from typing import Final, cast
+from operator import methodcaller
+from typing import Any, Final, TypeVar, cast
 
-from raftkv.api.host import Waiter
+from raftkv.api.host import Listener, Waiter
+from raftkv.api.v3.watch import WatchStream
+from raftkv.replica.effects import Rejected
+from raftkv.server.sockets.connection import internal_error
+from raftkv.store.v2.tree import EventV2
+from raftkv.watch.history_v2 import EventWaiter
+from raftkv.watch.hub import Delivery, Watcher
 
 _LOG: Final = logging.getLogger("raftkv.answers")
+L = TypeVar("L", bound=Listener)
 
 
 def notify_applied(waiters: Sequence[object], results: Sequence[object]) -> None:
@@ -32,6 +42,51 @@ def notify_answered(answers: Iterable[tuple[object, object]]) -> None:
 def notify_ready(waiters: Iterable[object]) -> None:
     """What each of them waits for is there."""
     _tell(map(_ready, cast("Iterable[Waiter]", waiters)))
+
+
+def notify_rejected(rejection: Rejected) -> None:
+    """There is no result for its waiters."""
+    _tell(map(partial(_rejected, rejection), cast("Iterable[Waiter]", rejection.waiters)))
+
+
+def notify_watchers(deliveries: Iterable[Delivery]) -> None:
+    """Pass events on to the streams that are owed them."""
+    for delivery in deliveries:
+        for stream, watch_ids in cast("list[tuple[WatchStream, list[int]]]", delivery.receivers):
+            try:
+                stream.deliver(delivery, watch_ids)
+            except Exception as error:  # noqa: BLE001 - see above
+                _end(stream, error)
+
+
+def notify_waiters_v2(owed: Iterable[tuple[EventWaiter, EventV2]]) -> None:
+    """The same for version 2."""
+    for waiter, event in owed:
+        call: Any = waiter.call
+        notify_listener(call, methodcaller("deliver", event))
+
+
+def notify_replaced(watchers: Iterable[Watcher]) -> None:
+    """A snapshot has taken the place of the state that these watched."""
+    for watcher in watchers:
+        notify_listener(cast(Listener, watcher.stream), methodcaller("catch_up_later", watcher))
+
+
+def notify_listener(listener: L, tell: Callable[[L], object]) -> None:
+    """Tell one stream something."""
+    try:
+        tell(listener)
+    except Exception as error:  # noqa: BLE001 - see above
+        _end(listener, error)
+
+
+def _end(listener: Listener, error: Exception) -> None:
+    _LOG.error("a stream failed", exc_info=error)
+    listener.leave(internal_error(error))
+
+
+def _rejected(rejection: Rejected, waiter: Waiter) -> None:
+    waiter.rejected(rejection)
 
 
 def _applied(waiter: Waiter, result: object) -> None:

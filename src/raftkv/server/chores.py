@@ -20,6 +20,7 @@ from raftkv.replica.effects import Rejected
 from raftkv.replica.inputs import Input, ProposeMembership, Scrubbed
 from raftkv.replica.members.levels import SCRUBS
 from raftkv.replica.state.standby import Phase
+from raftkv.server.answers import notify_listener
 from raftkv.server.process.notify import describe_serving, notify_systemd
 from raftkv.server.settings.config import Config
 from raftkv.server.slow_disk import SlowDisk
@@ -138,7 +139,7 @@ class Chores:
         if revisions != self._checked_auth_revisions:
             self._checked_auth_revisions = revisions
             for stream in list(self._host.watch_streams):
-                stream.recheck()
+                notify_listener(stream, lambda one: one.recheck())
 
     def _sweep_tokens(self) -> None:
         """End unused tokens."""

@@ -16,7 +16,7 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar, cast
+from typing import Final, TypeVar
 
 from etcdwire.errors import NO_SPACE, ApiError
 from etcdwire.hot import HeaderEncoder
@@ -30,7 +30,6 @@ from raftkv.api.logins import JwtLogins, SimpleLogins
 from raftkv.api.measures.figures import Figures
 from raftkv.api.services import new_method_counters
 from raftkv.api.turns import Turns
-from raftkv.api.v3.watch import WatchStream
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.log.errors import StorageError as LogError
 from raftkv.raft.settings import RaftSettings
@@ -54,7 +53,15 @@ from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import StandbyState, find_write_refusal
 from raftkv.replica.step import Replica
 from raftkv.replica.views import FollowerProgress
-from raftkv.server.answers import notify_answered, notify_applied, notify_ready
+from raftkv.server.answers import (
+    notify_answered,
+    notify_applied,
+    notify_ready,
+    notify_rejected,
+    notify_replaced,
+    notify_waiters_v2,
+    notify_watchers,
+)
 from raftkv.server.chores import Chores, OwnWaiter, monotonic_ms
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.data_dir import Opened
@@ -79,7 +86,6 @@ from raftkv.values import (
     MembershipChange,
     Term,
 )
-from raftkv.watch.history_v2 import EventWaiter
 
 SPACE_EVERY_S: Final = 1.0
 T = TypeVar("T")
@@ -332,8 +338,7 @@ class Driver:
             self.propose(command, self._own_waiter(command))
         for rejection in effects.rejected:
             self.figures.proposals_failed += len(rejection.waiters)
-            for waiter in rejection.waiters:
-                cast(Waiter, waiter).rejected(rejection)
+            notify_rejected(rejection)
         self._deliver()
         if effects.trim_log_to is not None:
             self._trim(effects.trim_log_to, effects.keep_log_after)
@@ -392,15 +397,11 @@ class Driver:
             self.following.end_stranded()
         hub = self.machine.hub
         if hub.has_deliveries:
-            for delivery in hub.take_deliveries():
-                receivers = cast("list[tuple[WatchStream, list[int]]]", delivery.receivers)
-                for stream, watch_ids in receivers:
-                    stream.deliver(delivery, watch_ids)
+            notify_watchers(hub.take_deliveries())
         history = self.machine.history_v2
         if history.deliveries:
             owed, history.deliveries = history.deliveries, []
-            for waiter, event in owed:
-                _deliver_v2(waiter, event)
+            notify_waiters_v2(owed)
 
     def _note_level(self) -> None:
         level = self.replica.membership.level
@@ -447,9 +448,7 @@ class Driver:
         while self._parked and self._parked[0][0] <= now:
             expired.append(self._parked.popleft()[2])
         if expired:
-            rejection = Rejected(expired, Rejection.NO_LEADER)
-            for waiter in expired:
-                cast(Waiter, waiter).rejected(rejection)
+            notify_rejected(Rejected(expired, Rejection.NO_LEADER))
 
     def read(self, waiter: Waiter) -> None:
         """Answer after a read round."""
@@ -624,8 +623,7 @@ class Driver:
         installed, applied, term, state = self._store.install(self.peers.snapshots.unpacked)
         seen_by_watchers = machine.kv.revision
         machine.replace(installed)
-        for watcher in machine.hub.take_all(seen_by_watchers):
-            cast(WatchStream, watcher.stream).catch_up_later(watcher)
+        notify_replaced(machine.hub.take_all(seen_by_watchers))
         for follow in self.carry_out(self.replica.step(SnapshotInstalled(applied, term, state))):
             self.feed(follow)
         _LOG.info("installed snapshot at index %d (wanted %d)", applied, wanted.index)
@@ -656,8 +654,3 @@ def _make_replica(config: Config, opened: Opened) -> Replica:
     )
     seed = random.SystemRandom().getrandbits(64)
     return Replica(settings, opened.boot, opened.machine, seed, config.election_ms)
-
-
-def _deliver_v2(waiter: EventWaiter, event: object) -> None:
-    deliver = waiter.call.deliver  # type: ignore[attr-defined]
-    deliver(event)

@@ -136,6 +136,8 @@ class KeepAliveStream:
         """End the call: the client opens another, perhaps elsewhere."""
         self._stream.finish(error)
 
+    leave = fail
+
     def recheck(self) -> None:
         """Rights are checked with each request."""
 

@@ -267,7 +267,7 @@ class WatchStream:
             self._stream.finish(NO_LEADER)
 
     def leave(self, error: ApiError) -> None:
-        """The keys that are watched here are replaced by those of another cluster."""
+        """See ``host.Listener``."""
         self._stream.finish(error)
 
     def recheck(self) -> None:

@@ -3,10 +3,22 @@
 from __future__ import annotations
 
 import logging
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from raftkv.server.answers import notify_applied, notify_ready
+from etcdwire.errors import ApiError, Code
+from raftkv.replica.effects import Rejected, Rejection
+from raftkv.server.answers import (
+    notify_applied,
+    notify_ready,
+    notify_rejected,
+    notify_replaced,
+    notify_waiters_v2,
+    notify_watchers,
+)
+from raftkv.watch.history_v2 import EventWaiter
 
 
 class Waiter:
@@ -22,6 +34,14 @@ class Waiter:
     def ready(self) -> None:
         self.applied("ready")
 
+    def deliver(self, *_: object) -> None:
+        self.applied("told")
+
+    rejected = catch_up_later = deliver
+
+    def leave(self, error: ApiError) -> None:
+        self.seen.append(error.code)
+
 
 def test_the_others_are_answered(caplog: pytest.LogCaptureFixture) -> None:
     waiters = [Waiter(), Waiter(fails=True), Waiter(fails=True), Waiter()]
@@ -35,3 +55,19 @@ def test_the_others_are_answered(caplog: pytest.LogCaptureFixture) -> None:
 def test_a_missing_result_is_no_bug_of_an_answer() -> None:
     with pytest.raises(ValueError, match="shorter"):
         notify_applied([Waiter(), Waiter()], [1])
+
+
+def test_the_others_are_refused() -> None:
+    waiters = [Waiter(fails=True), Waiter()]
+    notify_rejected(Rejected(waiters, Rejection.NO_LEADER))
+    assert [waiter.seen for waiter in waiters] == [[], ["told"]]
+
+
+def test_a_stream_that_fails_is_ended_and_the_others_go_on() -> None:
+    streams = [Waiter(fails=True), Waiter()]
+    delivery: Any = SimpleNamespace(receivers=[(stream, [0]) for stream in streams])
+    watchers: Any = [SimpleNamespace(stream=stream) for stream in streams]
+    notify_watchers([delivery])
+    notify_replaced(watchers)
+    notify_waiters_v2([(EventWaiter(stream, "/", True, True, 0), delivery) for stream in streams])
+    assert [stream.seen for stream in streams] == [[Code.INTERNAL] * 3, ["told"] * 3]
