@@ -119,10 +119,12 @@ def _admit_v2(
     name, password = pair
 
     def checked(is_right: bool) -> None:  # noqa: FBT001 - a callback
-        if is_right:
-            known(name)
-        else:
+        if not is_right:
             _refuse(request, reply)
+        elif is_outdated(host, request):  # the check is slow: there may be no such user any more
+            admit(host, request, reply, proceed)
+        else:
+            known(name)
 
     user = state.users.get(name)
     hashed = user["password"].encode() if user is not None else b""
@@ -161,15 +163,14 @@ def _admit_v3(
         _admit(request, reply, identity, proceed)
         return
 
-    # The password may be another one before the slow check has ended: a write is void then.
-    revision = host.machine.auth.revision
-
     def checked(is_right: bool) -> None:  # noqa: FBT001 - a callback
-        rights = host.machine.auth.rights_of(pair[0]) if is_right else None
-        if rights is None:
-            deny(reply)
+        auth = host.machine.auth
+        if is_right and is_outdated(host, request):  # the password may be another one by now
+            admit(host, request, reply, proceed)
+        elif is_right and (rights := auth.rights_of(pair[0])) is not None:
+            _admit(request, reply, Identity(pair[0], auth.revision, rights), proceed)
         else:
-            _admit(request, reply, Identity(pair[0], revision, rights), proceed)
+            deny(reply)
 
     user = host.machine.auth.users.get(pair[0])
     has_none = user is None or (user.options is not None and user.options.no_password)

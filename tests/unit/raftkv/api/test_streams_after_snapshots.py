@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from typing import Any
 
 import pytest
@@ -11,10 +12,14 @@ from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import encode
 from raftkv.api.access import Caller
+from raftkv.api.pages import plain
+from raftkv.api.pages.http import HttpRequest
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.watch import WatchStream
+from raftkv.auth.passwords import hash_password
+from raftkv.auth.v2_state import V2AuthOp
 from raftkv.replica.state.standby import COPY_INCOMPLETE, Phase
-from tests.kit.one_member import OneMember, Stream
+from tests.kit.one_member import HttpAnswer, OneMember, Stream
 
 ROOT, USER = Caller("", "root"), Caller("", "u")
 ASKED = {
@@ -76,3 +81,35 @@ def test_an_observer_of_a_standby_that_is_being_filled_again() -> None:
     leader.machine.standby.phase = Phase.COPYING
     install(member, leader)
     assert stream.error == COPY_INCOMPLETE
+
+
+def secured_v2() -> OneMember:
+    member = OneMember()
+    password, reading = hash_password("p", 4), {"kv": {"read": ["/*"]}}
+    for op, body in (
+        (V2AuthOp.PUT_USER, {"user": "root", "password": password}),
+        (V2AuthOp.PUT_ROLE, {"role": "r", "permissions": reading}),
+        (V2AuthOp.PUT_USER, {"user": "u", "password": password, "roles": ["r"]}),
+        (V2AuthOp.ENABLE, {}),
+    ):
+        member.machine.v2_auth.apply(op, body)
+    return member
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+@pytest.mark.parametrize("make", [secured, secured_v2])
+def test_a_login_of_version_2_that_is_being_checked(make: Any, is_revoked: bool) -> None:
+    member, leader = make(), make()
+    member.holds_aside = True
+    answer: Any = HttpAnswer()
+    headers = {b"authorization": b"Basic " + b64encode(b"u:p")}
+    plain.handle(member, HttpRequest("GET", "/v2/keys/k", "", headers, b""), answer)
+    if is_revoked and make is secured:
+        change = ma.AuthUserChangePasswordRequest("u", "other")
+        leader.must("UserChangePassword", change, ma.HeaderOnly, ROOT)
+    elif is_revoked:
+        leader.machine.v2_auth.apply(V2AuthOp.DELETE_USER, {"user": "u"})
+    leader.machine.tree.set("/k", "secret", 0, 0, is_dir=False)
+    install(member, leader)
+    member.run_held_aside()
+    assert answer.status == (401 if is_revoked else 200)
