@@ -13,6 +13,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterable
 from dataclasses import field
+from itertools import islice
 from typing import Final
 
 from etcdwire.data_classes import changeable
@@ -38,6 +39,16 @@ class Lease:
     is_ending: bool = False
     """Expired with so many keys that they go in several revisions: nothing may be added."""
     keys: dict[bytes, None] = field(default_factory=dict)
+    order: list[bytes] | None = field(default=None, compare=False)
+    """While it is ending: its keys, the first one last, among others that have left it."""
+
+    def list_first(self, count: int) -> list[bytes]:
+        """Its first keys. They are sorted once: to sort 300,000 takes a fifth of a second."""
+        if self.order is None:
+            self.order = sorted(self.keys, reverse=True)
+        while self.order and self.order[-1] not in self.keys:
+            self.order.pop()
+        return list(islice(filter(self.keys.__contains__, reversed(self.order)), count))
 
 
 class Lessor:
@@ -149,7 +160,7 @@ class Lessor:
             if lease is None:
                 continue
             has_more = len(lease.keys) > limits.KEYS_PER_REVISION
-            keys = sorted(lease.keys)[: limits.KEYS_PER_REVISION]
+            keys = lease.list_first(limits.KEYS_PER_REVISION)
             delete(keys)
             deleted += keys
             if has_more:
@@ -178,5 +189,7 @@ class Lessor:
         if lease_id:
             if lease_id not in self.leases:  # in a row of the primary
                 self.follow(lease_id, UNKNOWN_TTL_S)
-            self.leases[lease_id].keys[key] = None
+            lease = self.leases[lease_id]
+            lease.keys[key] = None
+            lease.order = None
             self.key_lease[key] = lease_id

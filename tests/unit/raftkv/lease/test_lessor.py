@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 
 import pytest
 
@@ -124,3 +125,45 @@ def test_the_lease_of_a_row() -> None:
     apply(machine, put(b"a", 127))
     apply(machine, put(b"b", 0))
     assert [lease_of(machine.kv.latest(key) or b"") for key in (b"a", b"b")] == [127, 0]
+
+
+class CountedKey(bytes):
+    comparisons = 0
+
+    def __lt__(self, other: bytes) -> bool:
+        CountedKey.comparisons += 1
+        return bytes.__lt__(self, other)
+
+
+def test_the_keys_of_a_lease_that_ends_are_sorted_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "KEYS_PER_REVISION", 10)
+    lessor, chance = Lessor(), random.Random(1)
+    for _ in range(1000):
+        lessor.attach(CountedKey(chance.randbytes(8)), 1)
+    CountedKey.comparisons = 0
+    while lessor.leases:
+        lessor.expire([1], partial(detach, lessor))
+    assert CountedKey.comparisons < 20_000
+
+
+def detach(lessor: Lessor, keys: list[bytes]) -> None:
+    for key in keys:
+        lessor.attach(key, 0)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_first_keys_go_first_whatever_happens_between(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As on a member that has just started, or that is of an earlier version."""
+    monkeypatch.setattr(limits, "KEYS_PER_REVISION", 3)
+    lessor, chance = Lessor(), random.Random(seed)
+    for _ in range(60):
+        lessor.attach(chance.randbytes(1), 1)
+    while lessor.leases:
+        keys = sorted(lessor.leases[1].keys)
+        detach(lessor, chance.sample(keys, min(len(keys), chance.randrange(3))))
+        if chance.random() < 0.3:  # a standby takes its primary's rows as they are
+            lessor.attach(chance.randbytes(1), 1)
+        first = sorted(lessor.leases[1].keys)[:3]
+        assert lessor.expire([1], partial(detach, lessor)) == first
