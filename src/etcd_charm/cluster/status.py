@@ -137,10 +137,18 @@ def describe(facts: Facts, plan: Plan) -> Report:
 def describe_service(facts: Facts, plan: Plan) -> Report:
     """Return what the action `health` says: a standby is only healthy while it follows."""
     own = describe(facts, plan)
-    if own.level is not Level.ACTIVE or facts.view is None or facts.view.standby is None:
+    if own.level is not Level.ACTIVE or facts.view is None:
+        return own
+    if facts.view.follow_problem:
+        return _describe_refused_follow(facts.view)
+    if facts.view.standby is None:
         return own
     part = describe_standby(facts.view.standby, f"juju run {facts.unit} promote force=true")
     return own if part.level is Level.ACTIVE else part
+
+
+def _describe_refused_follow(view: ClusterView) -> Report:
+    return Report(Level.BLOCKED, f"option follow: {view.follow_problem}")
 
 
 def _describe_cluster(view: ClusterView) -> Report:
@@ -319,7 +327,7 @@ def describe_app(facts: Facts, plan: Plan) -> Report | None:
     if facts.bucket_problem:
         return Report(Level.BLOCKED, f"snapshots stay on the units: {facts.bucket_problem}")
     if view.follow_problem:
-        return Report(Level.BLOCKED, f"option follow: {view.follow_problem}")
+        return _describe_refused_follow(view)
     if view.is_promoted and facts.is_to_follow:
         return Report(Level.BLOCKED, PROMOTED)
     text = describe_tolerance(len(view.voters))

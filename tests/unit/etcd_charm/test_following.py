@@ -187,3 +187,11 @@ def test_users_of_a_primary_count():
     standby = StandbyView("following", "https://a:1", has_auth=True)
     facts = facts_of(view=view_of(member(0), standby=standby), is_leader=True, access=UNKNOWN)
     assert decide_access(facts).record == GUARDED
+
+
+def test_a_cluster_whose_follow_is_refused_is_not_healthy():
+    """Its operator takes it for a standby, and it copies nothing."""
+    running = healthy(1)
+    running = replace(running, view=replace(running.view, follow_problem="it has keys"))
+    report = describe_service(running, Plan())
+    assert (report.level, report.message) == (Level.BLOCKED, "option follow: it has keys")
