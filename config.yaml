@@ -128,7 +128,7 @@ options:
     default: ""
     description: |
       Most memory that the engine may take, such as 4G, before the system ends and restarts it;
-      empty for no limit.
+      empty for no limit. A lower limit reaches the members one at a time, with their restarts.
   metrics-port:
     type: int
     default: 2381

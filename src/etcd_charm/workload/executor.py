@@ -205,12 +205,15 @@ class LocalWorkload(Workload):
             followed, server_authority, requests, served=wanted.addresses.served, flaw=flaw
         )
 
-    def _write_config(self) -> None:
+    def _write_config(self, *, is_starting: bool = False) -> None:
         memory = self._memory.load()
         former = moves.find_former(memory, self._desired)
         home = self._data.choose_home(self._storage)
         engine = self._engine
-        mode = config_files.StartMode(memory.first_start, former, memory.force_alone)
+        unit_file = self._paths.find_unit_file(engine.service)
+        limit = self._desired.settings.memory_limit_bytes
+        kept = None if is_starting else config_files.find_kept_limit(unit_file, limit)
+        mode = config_files.StartMode(memory.first_start, former, memory.force_alone, kept)
         files = config_files.render_files(self._paths, engine, self._desired, home, mode)
         host.write_file(self._paths.config, files.config, mode=0o640, group=USER)
         host.write_file(self._paths.environment, files.environment, mode=0o600)
@@ -361,7 +364,7 @@ class LocalWorkload(Workload):
             if not self._start_alone():
                 raise NeedsOperator("the adopted data does not start: see the engine's log")
             return
-        self._write_config()
+        self._write_config(is_starting=True)
         self._remember_start()
         if not self._service.start():
             raise Retry(self._service.read_start_progress() or "the engine is starting")
@@ -385,7 +388,7 @@ class LocalWorkload(Workload):
             self._hand_over_before_restart(view)
         if self._target is not None:
             self._move_data(self._target)
-        self._write_config()
+        self._write_config(is_starting=True)
         self._remember_start()
         if not self._service.restart():
             raise Retry("the engine is restarting")
@@ -434,7 +437,7 @@ class LocalWorkload(Workload):
 
     def _start_alone(self) -> bool:
         """Start with the flag that removes all others, and take the flag away again."""
-        self._write_config()
+        self._write_config(is_starting=True)
         self._remember_start()
         is_serving = self._service.start()
         self._memory.change(force_alone=False)
@@ -614,7 +617,7 @@ class LocalWorkload(Workload):
 
     def _swap_restored(self, restore_id: str) -> None:
         restoring.swap_restored(self._machine, self._desired, self._storage, restore_id)
-        self._write_config()
+        self._write_config(is_starting=True)
         self._remember_start()
 
     def read_restore(self) -> RestoreReport:

@@ -214,3 +214,32 @@ def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(
     workload = machine.workload
     restoring.prepare_restore(workload._machine, workload._wanted, None, options)
     assert not any(folder.exists() for folder in left)
+
+
+@pytest.mark.parametrize(
+    ("former", "wanted", "at_once"), [(0, 200, 0), (900, 200, 900), (200, 900, 900), (200, 0, 0)]
+)
+def test_a_lower_memory_limit_waits_for_the_restart_of_the_member(
+    machine, former, wanted, at_once
+):
+    """systemd gives a running service the limit in its file, and all units write that at once."""
+    machine.fill()
+    present = machine.workload._wanted
+
+    def prepare(limit_bytes: int) -> str:
+        settings = replace(present.settings, memory_limit_bytes=limit_bytes)
+        return str(machine.workload.prepare(replace(present, settings=settings), None).fingerprint)
+
+    def read_limit() -> int:
+        text = machine.paths.find_unit_file("raftkvd").read_text()
+        return int(text.partition("MemoryMax=")[2].partition("\n")[0] or 0)
+
+    started = prepare(former)
+    machine.workload.execute(StartMember(), None)
+    changed = prepare(wanted)
+    assert changed != started
+    assert read_limit() == at_once
+    machine.workload.execute(RestartMember(changed), None)
+    assert read_limit() == wanted
+    assert prepare(wanted) == changed
+    assert read_limit() == wanted

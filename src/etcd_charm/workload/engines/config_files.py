@@ -5,6 +5,7 @@ string: an empty `trusted-ca-file` would switch a check off.
 """
 
 import os
+import re
 import shlex
 from contextlib import suppress
 from functools import cache
@@ -47,6 +48,8 @@ class StartMode:
     former: FormerListeners = NOWHERE
     is_forced: bool = False
     """Remove all other members: the quorum is lost for good, or the data came from elsewhere."""
+    memory_limit_bytes: int | None = None
+    """In the place of the option's; see `find_kept_limit`."""
 
 
 STEADY = StartMode()
@@ -93,8 +96,7 @@ def render_files(
         options["force-new-cluster"] = True
     options.update(list_follow_options(paths, wanted.followed))
     steady = FirstStart(f"{wanted.member_name}={wanted.peer_url}", "existing")
-    settings = wanted.settings
-    former = mode.former
+    settings, former, kept = wanted.settings, mode.former, mode.memory_limit_bytes
     peer_ports = dict.fromkeys((settings.peer_port, former.peer_port))
     ports = [settings.client_port, settings.peer_port, settings.legacy_port]
     ports += [settings.metrics_ports[0], former.client_port, former.peer_port]
@@ -114,6 +116,7 @@ def render_files(
         "disk_full_inodes": DISK_FULL_INODES,
         "ask_command": shlex.join(service.list_ask_command(wanted.unit)),
         "user": USER,
+        "memory_limit_bytes": settings.memory_limit_bytes if kept is None else kept,
         "first": mode.first_start or steady,
         "watch_service": service.WATCH,
         "peer_ports": "|".join(f"{port:04X}" for port in peer_ports if port),
@@ -136,6 +139,18 @@ def render_files(
         watch_unit=render("watch.service.j2"),
         audit_rotation=render("audit.logrotate.j2") if settings.audit_log != "off" else "",
     )
+
+
+def find_kept_limit(unit_file: Path, wanted_bytes: int) -> int | None:
+    """Return the memory limit that stays until the member's next start; 0 is no limit.
+
+    systemd applies a limit to a running service when it reloads its files, so a lower one would end
+    all members at once. A higher one counts now: a member may need it to start at all.
+    """
+    if not wanted_bytes or not unit_file.is_file():
+        return None
+    found = re.search(r"^MemoryMax=(\d+)$", unit_file.read_text(), re.MULTILINE)
+    return max(int(found[1]), wanted_bytes) if found else 0
 
 
 def list_follow_options(paths: Paths, followed: Followed | None) -> dict[str, str]:
