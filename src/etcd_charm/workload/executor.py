@@ -19,6 +19,7 @@ from pathlib import Path
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
+    DataState,
     EngineFacts,
     LogPosition,
     MemberId,
@@ -420,7 +421,7 @@ class LocalWorkload(Workload):
 
     def _stop_for_rebuild(self, rebuild_id: str) -> None:
         self._service.stop()
-        position = self._engine.read_position(self._paths.data.resolve())
+        position = self._read_position()
         self._memory.change(
             rebuild_id=rebuild_id,
             rebuild_state=RebuildState.STOPPED.value,
@@ -428,6 +429,23 @@ class LocalWorkload(Workload):
             log_index=position.index,
             stopped_for=(*self._memory.load().stopped_for, rebuild_id),
         )
+
+    def _read_position(self) -> LogPosition:
+        """Return where the log ends.
+
+        Raises:
+            NeedsOperator: it cannot be read. It may have writes that no other log has.
+        """
+        data = self._paths.data.resolve()
+        try:
+            return self._engine.read_position(data)
+        except host.ProgramFailed as error:
+            if self._data.read_state(self._desired.token, self._storage) is not DataState.OURS:
+                return LogPosition()
+            raise NeedsOperator(
+                "the rebuild waits for this unit's log, which may be the most recent and cannot be "
+                f"read: repair it, or move the files of {data} away to go on without it ({error})"
+            ) from error
 
     def _force_alone(self, rebuild_id: str) -> None:
         self._memory.change(force_alone=True)

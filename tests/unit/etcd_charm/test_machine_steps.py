@@ -9,7 +9,7 @@ import pytest
 
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
-from etcd_charm.cluster.steps import RestartMember, StartMember, SwapRestored
+from etcd_charm.cluster.steps import RestartMember, StartMember, StopForRebuild, SwapRestored
 from etcd_charm.workload import executor
 from etcd_charm.workload.backups import restoring, v2_keys
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
@@ -243,3 +243,15 @@ def test_a_lower_memory_limit_waits_for_the_restart_of_the_member(
     assert read_limit() == wanted
     assert prepare(wanted) == changed
     assert read_limit() == wanted
+
+
+def test_a_log_that_cannot_be_read_does_not_count_as_empty_in_a_rebuild(machine):
+    """Here the tool is missing. A unit with less would continue, and this one's writes be lost."""
+    machine.fill()
+    memory = MemoryFile(machine.paths.memory)
+    with pytest.raises(NeedsOperator, match="move the files of"):
+        machine.workload.execute(StopForRebuild("r1"), None)
+    assert (memory.load().rebuild_id, machine.told) == ("", ["stop"])
+    (machine.paths.data / "wal").unlink()
+    machine.workload.execute(StopForRebuild("r1"), None)
+    assert (memory.load().rebuild_id, memory.load().log_index) == ("r1", 0)

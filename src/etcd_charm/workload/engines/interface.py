@@ -275,7 +275,11 @@ class Engine(Protocol):
         """Make a data directory from a database."""
 
     def read_position(self, data: Path) -> LogPosition:
-        """Return where the log of a stopped member ends."""
+        """Return where the log of a stopped member ends.
+
+        Raises:
+            host.ProgramFailed: it cannot be read, or there is none.
+        """
 
 
 @frozen

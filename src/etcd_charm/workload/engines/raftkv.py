@@ -79,8 +79,5 @@ class RaftkvEngine(Engine):
 
     def read_position(self, data: Path) -> LogPosition:
         tool = str(self._paths.engine / "bin/raftkvctl")
-        try:
-            found = json.loads(host.run_program([tool, "inspect", str(data)]))
-        except host.ProgramFailed:
-            return LogPosition()
+        found = json.loads(host.run_program([tool, "inspect", str(data)]))
         return LogPosition(int(found["lastTerm"]), int(found["lastIndex"]))
