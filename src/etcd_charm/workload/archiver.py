@@ -151,6 +151,7 @@ class Archiver:
         if folder.exists():
             folder.rename(folder.with_name(history))
         self._diverged = 0
+        self._look_s = 0.0
 
     def _join(self, folder: Path) -> None:
         """Replace many small objects by a large one: a restore asks for each, and so does a list."""
@@ -181,9 +182,9 @@ class Archiver:
         self._look_s = now_s + (CARE_S if has_one else LACKING_S)
 
     def _list_bases(self, cluster_id: int) -> list[int]:
-        """The revisions of a cluster's snapshots in the bucket."""
+        """The revisions of the snapshots in the bucket that a cluster's changes may continue."""
         bases = self._store.list_bases()
-        return [base.revision for base in bases if base.cluster_id == cluster_id]
+        return [base.revision for base in bases if base.history == name_history(cluster_id)]
 
     def _tell(self, problem: str) -> None:
         """Report what keeps changes from the bucket, and since when."""

@@ -196,6 +196,24 @@ def test_a_cluster_that_lost_changes_begins_an_archive_of_its_own(
     assert min(unit.archive.list_segments(cluster_id)).first > revision + 1
 
 
+def test_a_snapshot_with_changes_that_the_cluster_lost_is_not_continued(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    store = FakeStore()
+    unit = Unit(cluster, tmp_path, store)
+    with cluster.client() as client:
+        cluster_id = read_cluster_id(client)
+        lost = client.put("k", "0") + 2
+        store.objects["app/a.tar.gz"] = b""
+        store.places["app/a.tar.gz"] = format_place(cluster_id, lost, lost)
+        with unit.run():
+            wait_for(lambda: len(store.objects) > 1, 10, "its history is set aside")
+            is_beyond = has_revision(unit.archive, cluster_id, lost + 1)
+            wait_for(lambda: client.put("k", "other") and is_beyond(), 10, "it goes on")
+            wait_for(lambda: 'lacks_snapshot": true' in unit.report(), 10, "it asks for one")
+    assert not unit.archive.list_restorable()
+
+
 def test_changes_after_a_snapshot_are_not_lost_with_a_leader_that_had_stored_none(
     cluster: Cluster, tmp_path: Path
 ) -> None:

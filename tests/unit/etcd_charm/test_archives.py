@@ -7,7 +7,7 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import format_place
-from etcd_charm.workload.archives.store import ArchiveStore
+from etcd_charm.workload.archives.store import ENDED, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import ArchiveReport
 from etcdwire.changes.rows import revision_of
@@ -116,14 +116,14 @@ def test_segments_are_encrypted_like_snapshots(store, tmp_path):
     archive.put("1", name_segment(31, 40), data)
     (name,) = (name for name in store.objects if name.endswith(".enc"))
     assert make_segment(31, 40)[:20] not in store.objects[name]
-    assert archive.read_header(1, Span(31, 40)).last == 40
+    assert archive.read_header("1", Span(31, 40)).last == 40
     target = tmp_path / "fetched"
     target.mkdir()
     archive.fetch(archive.list_restorable()[0], target, second=NOON + 35)
     assert (target / name_segment(31, 40)).read_bytes() == data
     for key, reason in (("", "set the option snapshot-key"), (KEY + "x", "another key")):
         with pytest.raises(NeedsOperator, match=reason):
-            ArchiveStore(store, "app", key).read_header(1, Span(31, 40))
+            ArchiveStore(store, "app", key).read_header("1", Span(31, 40))
 
 
 def test_many_segments_become_one_and_then_go(store, tmp_path):
@@ -184,7 +184,23 @@ def test_a_history_that_was_set_aside_goes_with_its_snapshots(store):
     for snapshot in list(store.places):
         store.made[snapshot] = format_time(NOON + 99)
     archive.drop_outdated(1, 3)
-    assert not store.list_names(f"app/changes/1.{NOON + 60}")
+    assert store.list_names(f"app/changes/1.{NOON + 60}") == [ENDED]
+
+
+def test_changes_after_a_rebuild_continue_no_snapshot_from_before(store, tmp_path):
+    """The snapshot of revision 20 has writes that the cluster has lost."""
+    archive = ArchiveStore(store, "app")
+    archive.set_aside(1, NOON + 60)
+    for span in ((2, 4), (21, 40)):
+        archive.put("1", name_segment(*span), make_segment(*span))
+    archive.drop_outdated(1, 3)
+    assert set(archive.list_segments(1)) == {Span(2, 4), Span(21, 40)}
+    found = archive.list_restorable()
+    assert [(one.base.revision, one.last_revision) for one in found] == [(20, 30), (5, 30)]
+    archive.fetch(found[0], tmp_path)
+    assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
+    store.made["app/etcd-snapshot-2.tar.gz"] = format_time(NOON + 61)
+    assert archive.list_restorable()[0].last_revision == 40
 
 
 def place_in(state: testing.State, store: FakeStore) -> FakeStore:
@@ -223,6 +239,17 @@ def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(ben
     with pytest.raises(testing.ActionFailed, match="see the result restorable"):
         act(b, state, "restore", revision=12)
     act(b, state, "restore", revision=12, id="app/etcd-snapshot-1.tar.gz")
+    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
+
+
+def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(bench, store):
+    b, state = related(bench)
+    ArchiveStore(store, "app").set_aside(1, NOON + 60)
+    b.engine.store = place_in(state, store)
+    with pytest.raises(testing.ActionFailed, match="see the result restorable"):
+        act(b, state, "restore", revision=12)
+    snapshot_id = act(b, state, "list-snapshots")["restorable"].partition("needs id=")[2]
+    act(b, state, "restore", revision=12, id=snapshot_id)
     assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
 
 

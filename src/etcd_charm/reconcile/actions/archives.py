@@ -41,15 +41,17 @@ class Past:
         archive = self._open()
         if archive is None:
             return {}
-        found: dict[tuple[int, int], Restorable] = {}
+        found: dict[tuple[str, int], Restorable] = {}
         for one in archive.list_restorable():  # the last one up to each end is the oldest
-            found[one.base.cluster_id, one.last_revision] = one
+            found[one.base.history, one.last_revision] = one
         lines = []
         for one in found.values():
-            end = archive.read_header(one.base.cluster_id, one.chain[-1])
+            end = archive.read_header(one.base.history, one.chain[-1])
+            how = f", from before a rebuild: revision= needs id={one.base.snapshot_id}"
             lines.append(
                 f"{one.base.made_at} (revision {one.base.last_revision}) to "
                 f"{format_time(end.last_second)} (revision {end.last})"
+                f"{how if one.base.is_set_aside else ''}"
             )
         return {"restorable": "\n".join(lines)} if lines else {}
 
@@ -100,8 +102,8 @@ def _choose(
     for one in found:
         if snapshot_id:
             is_right = one.base.snapshot_id == snapshot_id
-        elif revision:
-            is_right = one.base.last_revision <= revision
+        elif revision:  # the cluster has used the revisions again that it has lost
+            is_right = one.base.last_revision <= revision and not one.base.is_set_aside
         else:
             is_right = one.base.made_at <= format_time(second)
         if is_right:

@@ -3,6 +3,9 @@
 Names say revisions, so that two units that archive the same write the same object or one that
 overlaps. A snapshot says in its object where in which history it is: that, and the names, tell what
 can be restored without a look into any object.
+
+A cluster that has lost changes in a rebuild keeps its id and uses their revisions again. Its folder is
+then set aside under the time, and with it the snapshots from before: later changes continue none.
 """
 
 import os
@@ -33,6 +36,8 @@ from kvclient.archive.times import format_time
 
 LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
+ENDED: Final = "ended"
+"""An object that stays in a folder that was set aside, also where that has no segments."""
 
 
 def name_history(cluster_id: int) -> str:
@@ -50,6 +55,13 @@ class Base:
     revision: int
     last_revision: int
     """It was taken at one of these or between them."""
+    history: str
+    """The folder of the changes that continue it."""
+
+    @property
+    def is_set_aside(self) -> bool:
+        """Whether its cluster has lost changes since, and has others at the same revisions."""
+        return self.history != name_history(self.cluster_id)
 
 
 @frozen
@@ -65,12 +77,19 @@ class Restorable:
         return self.chain[-1].last if self.chain else self.base.revision
 
 
-def _read_base(entry: SnapshotEntry, place: str) -> Base | None:
-    """Return a snapshot that says where it is; see `format_place`."""
+def _read_base(entry: SnapshotEntry, place: str, ends: Iterable[tuple[int, str]]) -> Base | None:
+    """Return a snapshot that says where it is; see `format_place` and `_list_ends`."""
     words = place.split("/")
     if len(words) != len(("cluster", "from", "to")):
         return None
-    return Base(str(entry.path), entry.made_at, int(words[0], 16), int(words[1]), int(words[2]))
+    cluster, first, last = words
+    later = (
+        f"{name}.{second}"
+        for second, name in ends
+        if name == cluster and entry.made_at <= format_time(second)
+    )
+    history = next(later, cluster)
+    return Base(str(entry.path), entry.made_at, int(cluster, 16), int(first), int(last), history)
 
 
 class ArchiveStore:
@@ -123,7 +142,10 @@ class ArchiveStore:
 
     def list_segments(self, cluster_id: int) -> dict[Span, str]:
         """Return the names of a cluster's segments by their revisions."""
-        folder = self._name(name_history(cluster_id))
+        return self._list_history(name_history(cluster_id))
+
+    def _list_history(self, history: str) -> dict[Span, str]:
+        folder = self._name(history)
         return {
             span: f"{folder}/{name}"
             for name in self._objects.list_names(folder)
@@ -133,26 +155,33 @@ class ArchiveStore:
     def list_bases(self, count: int = LOOKED_AT) -> list[Base]:
         """Return those of the newest snapshots that say where they are, the newest first."""
         entries = self._objects.list_snapshots(self._folder)[:count]
-        found = [_read_base(entry, self._objects.read_place(str(entry.path))) for entry in entries]
+        ends = self._list_ends()
+        found = [_read_base(one, self._objects.read_place(str(one.path)), ends) for one in entries]
         return [base for base in found if base is not None]
+
+    def _list_ends(self) -> list[tuple[int, str]]:
+        """Return when folders were set aside and whose they were, the first one first."""
+        names = self._objects.list_names(f"{self._folder}/{CHANGES}")
+        parts = {name.partition("/")[0].partition(".") for name in names}
+        return sorted((int(second), cluster) for cluster, _, second in parts if second.isdigit())
 
     def list_restorable(self) -> list[Restorable]:
         """Return what changes continue, by snapshot, the newest first."""
         bases = self.list_bases()
-        segments = {base.cluster_id: self.list_segments(base.cluster_id) for base in bases}
+        segments = {name: self._list_history(name) for name in {base.history for base in bases}}
         found = [
-            Restorable(base, tuple(find_chain(segments[base.cluster_id], base.revision)))
+            Restorable(base, tuple(find_chain(segments[base.history], base.revision)))
             for base in bases
         ]
         return [one for one in found if one.last_revision > one.base.revision]
 
-    def read_header(self, cluster_id: int, span: Span) -> Header:
+    def read_header(self, history: str, span: Span) -> Header:
         """Return what a segment says of itself.
 
         Raises:
             NeedsOperator: it is damaged, or there is another key.
         """
-        name = self.list_segments(cluster_id)[span]
+        name = self._list_history(history)[span]
         ((_, data),) = self._objects.read_all((name,))
         return _decode(name, self._open(name, data))
 
@@ -168,7 +197,7 @@ class ArchiveStore:
         """
         reached = 0
         while True:
-            segments = self.list_segments(found.base.cluster_id)
+            segments = self._list_history(found.base.history)
             chain = find_chain(segments, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             try:
@@ -180,7 +209,7 @@ class ArchiveStore:
                         return
                     reached = header.last
             except NeedsOperator:
-                if self.list_segments(found.base.cluster_id).keys() >= set(chain):
+                if self._list_history(found.base.history).keys() >= set(chain):
                     raise
             else:
                 return
@@ -203,7 +232,7 @@ class ArchiveStore:
         bases = self.list_bases(kept)
         oldest = {name_history(cluster_id): 0}
         for base in bases:  # the last one of each cluster is the oldest
-            oldest[name_history(base.cluster_id)] = base.revision
+            oldest[base.history] = base.revision
         first_at = min((base.made_at for base in bases), default="")
         folder = f"{self._folder}/{CHANGES}"
         outdated = []
@@ -212,7 +241,7 @@ class ArchiveStore:
             _, _, ended = history.partition(".")
             span = parse_name(file)
             if ended:
-                is_outdated = format_time(int(ended)) < first_at
+                is_outdated = span is not None and format_time(int(ended)) < first_at
             else:
                 is_outdated = span is not None and span.last < oldest.get(history, span.last + 1)
             if is_outdated:
@@ -222,9 +251,10 @@ class ArchiveStore:
     def set_aside(self, cluster_id: int, second: int) -> str:
         """Keep the changes of a cluster that has lost some of them; return where.
 
-        They continue its snapshots from before, and nobody would find that out later.
+        Its snapshots from before go with them: they may have what was lost.
         """
         history = f"{name_history(cluster_id)}.{second}"
+        self._objects.write(f"{self._name(history)}/{ENDED}", format_time(second).encode())
         self._objects.move(self._name(name_history(cluster_id)), self._name(history))
         return history
 
