@@ -30,7 +30,8 @@ from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
-from kvclient import Client, KvClientError
+from etcdwire.messages import RangeRequest
+from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.collector import Collector
@@ -227,7 +228,7 @@ class Archiver:
         folder = self._home / SPOOL / name_history(self._cluster_id)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         drop_partial(folder)
-        end = self._find_end(folder, self._cluster_id)
+        end = self._find_end(client, folder)
         first = max((end or look.revision) + 1, 2)
 
         def keep(name: str, data: bytes) -> None:
@@ -251,7 +252,7 @@ class Archiver:
     def _note(self, _: int, second: int) -> None:
         self._kept_s = second
 
-    def _find_end(self, folder: Path, cluster_id: int) -> int:
+    def _find_end(self, client: Client, folder: Path) -> int:
         """The last revision that is archived, by changes or by a snapshot; 0 if there is none.
 
         Raises:
@@ -259,9 +260,9 @@ class Archiver:
         """
         own = max(find_end(list_spans(folder)), _read_end(folder))
         try:
-            end = max(own, find_end(self._store.list_segments(cluster_id)))
+            end = max(own, find_end(self._store.list_segments(self._cluster_id)))
             # A leader may have died before its first segment, and after a snapshot.
-            return end or max(self._list_bases(cluster_id), default=0)
+            return end or _overlap(client, max(self._list_bases(self._cluster_id), default=0))
         except NeedsOperator:
             if not own:
                 raise
@@ -280,6 +281,21 @@ class Archiver:
     def _has_room(self, folder: Path) -> bool:
         size = sum(file.stat().st_size for file in self._home.glob(f"{SPOOL}/*/*"))
         return size < SPOOL_BYTES_MAX and shutil.disk_usage(folder).free > FREE_BYTES_MIN
+
+
+def _overlap(client: Client, revision: int) -> int:
+    """The revision before a snapshot's if the cluster has both, else the snapshot's.
+
+    With the snapshot's last change in the archive, a restore sees whether both are of one history.
+    """
+    if revision <= 1:
+        return revision
+    try:
+        for one in (revision - 1, revision):
+            client.range(RangeRequest(b"\0", revision=one, count_only=True))
+    except RequestError:
+        return revision
+    return revision - 1
 
 
 def _read_end(folder: Path) -> int:

@@ -228,3 +228,4 @@ def test_changes_after_a_snapshot_are_not_lost_with_a_leader_that_had_stored_non
         with unit.run():
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
     assert unit.archive.list_restorable()[0].last_revision == last
+    assert min(unit.archive.list_segments(cluster_id)).first == revision, "a restore compares it"
