@@ -23,7 +23,7 @@ from typing import Final
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order
-from etcd_charm.workload.archives.store import ArchiveStore, name_history
+from etcd_charm.workload.archives.store import ArchiveStore, Base, name_history
 from etcd_charm.workload.backups.object_store import ObjectStore
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.machine import charm_metrics, host
@@ -175,17 +175,19 @@ class Archiver:
             return
         self._store.drop_outdated(self._cluster_id, self._order.kept)
         segments = self._store.list_segments(self._cluster_id)
-        has_one = any(
-            max(revision, find_end(find_chain(segments, revision))) >= self._first - 1
-            for revision in self._list_bases(self._cluster_id)
-        )
+        continued = [
+            base
+            for base in self._list_bases()
+            if max(base.revision, find_end(find_chain(segments, base.revision))) >= self._first - 1
+        ]
+        has_one = bool(continued) and self._store.has_key(continued[0])
         self._write(replace(self._report, lacks_snapshot=not has_one))
         self._look_s = now_s + (CARE_S if has_one else LACKING_S)
 
-    def _list_bases(self, cluster_id: int) -> list[int]:
-        """The revisions of the snapshots in the bucket that a cluster's changes may continue."""
-        bases = self._store.list_bases()
-        return [base.revision for base in bases if base.history == name_history(cluster_id)]
+    def _list_bases(self) -> list[Base]:
+        """The snapshots in the bucket that the cluster's changes may continue, the newest first."""
+        history = name_history(self._cluster_id)
+        return [base for base in self._store.list_bases() if base.history == history]
 
     def _tell(self, problem: str) -> None:
         """Report what keeps changes from the bucket, and since when."""
@@ -262,7 +264,9 @@ class Archiver:
         try:
             end = max(own, find_end(self._store.list_segments(self._cluster_id)))
             # A leader may have died before its first segment, and after a snapshot.
-            return end or _overlap(client, max(self._list_bases(self._cluster_id), default=0))
+            return end or _overlap(
+                client, max((b.revision for b in self._list_bases()), default=0)
+            )
         except NeedsOperator:
             if not own:
                 raise

@@ -15,6 +15,7 @@ from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archiver import Archiver
 from etcd_charm.workload.archives.service import REPORT
 from etcd_charm.workload.archives.store import ArchiveStore
+from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SegmentBuilder, name_segment
@@ -229,3 +230,14 @@ def test_changes_after_a_snapshot_are_not_lost_with_a_leader_that_had_stored_non
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
     assert unit.archive.list_restorable()[0].last_revision == last
     assert min(unit.archive.list_segments(cluster_id)).first == revision, "a restore compares it"
+
+
+def test_a_new_key_asks_for_a_snapshot(cluster: Cluster, tmp_path: Path) -> None:
+    store = FakeStore()
+    unit = Unit(cluster, tmp_path, store)
+    with cluster.client() as client:
+        revision, name = client.put("k", "0"), "app/a.tar.gz.enc"
+        store.objects[name] = b"".join(encryption.encrypt([b"data"], "the former one", bytes(16)))
+        store.places[name] = format_place(read_cluster_id(client), revision, revision)
+        with unit.run():
+            wait_for(lambda: 'lacks_snapshot": true' in unit.report(), 10, "it asks for one")

@@ -105,6 +105,9 @@ class FakeStore:
     def read_place(self, snapshot_id: str) -> str:
         return self.places.get(snapshot_id, "")
 
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        return self.objects[name][:size_bytes]
+
     def list_names(self, folder: str) -> list[str]:
         prefix = f"{folder}/"
         return [

@@ -126,6 +126,20 @@ def test_segments_are_encrypted_like_snapshots(store, tmp_path):
             ArchiveStore(store, "app", key).read_header("1", Span(31, 40))
 
 
+def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, tmp_path):
+    former, present = ArchiveStore(store, "app", KEY), ArchiveStore(store, "app", KEY + "x")
+    former.put("1", name_segment(31, 40), make_segment(31, 40))
+    present.put("1", name_segment(41, 50), make_segment(41, 50))
+    name = "app/etcd-snapshot-4.tar.gz.enc"
+    store.objects[name] = b"".join(encryption.encrypt([b"data"], KEY + "x", bytes(16)))
+    store.places[name] = format_place(1, 40, 40)
+    found = present.list_restorable()
+    assert [present.has_key(one.base) for one in found] == [True, False, False]
+    assert not former.has_key(found[0].base)
+    present.fetch(found[0], tmp_path)
+    assert list_spans(tmp_path) == [Span(41, 50)]
+
+
 def test_many_segments_become_one_and_then_go(store, tmp_path):
     archive = ArchiveStore(store, "app")
     paths = []
@@ -251,6 +265,13 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
     snapshot_id = act(b, state, "list-snapshots")["restorable"].partition("needs id=")[2]
     act(b, state, "restore", revision=12, id=snapshot_id)
     assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
+
+
+def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):
+    b, state = related(bench)
+    ArchiveStore(store, "app", KEY).put("1", name_segment(31, 40), make_segment(31, 40))
+    b.engine.store = place_in(state, store)
+    assert act(b, state, "list-snapshots")["restorable"].startswith("not with this snapshot-key")
 
 
 def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):

@@ -41,18 +41,10 @@ class Past:
         archive = self._open()
         if archive is None:
             return {}
-        found: dict[tuple[str, int], Restorable] = {}
-        for one in archive.list_restorable():  # the last one up to each end is the oldest
-            found[one.base.history, one.last_revision] = one
-        lines = []
-        for one in found.values():
-            end = archive.read_header(one.base.history, one.chain[-1])
-            how = f", from before a rebuild: revision= needs id={one.base.snapshot_id}"
-            lines.append(
-                f"{one.base.made_at} (revision {one.base.last_revision}) to "
-                f"{format_time(end.last_second)} (revision {end.last})"
-                f"{how if one.base.is_set_aside else ''}"
-            )
+        found: dict[tuple[str, int], list[Restorable]] = {}
+        for one in archive.list_restorable():
+            found.setdefault((one.base.history, one.last_revision), []).insert(0, one)
+        lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
         return {"restorable": "\n".join(lines)} if lines else {}
 
     @contextmanager
@@ -81,6 +73,20 @@ class Past:
             archive.fetch(chosen, changes, revision=revision, second=second)
             until = f"--to-revision={revision}" if revision else f"--to-time={format_time(second)}"
             yield self._workload.replay_changes(source, changes, [until])
+
+
+def _describe(archive: "ArchiveStore", found: "list[Restorable]") -> str:
+    """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
+    one = next((one for one in found if archive.has_key(one.base)), None)
+    if one is None:
+        return f"not with this snapshot-key: from {found[0].base.made_at} on"
+    end = archive.read_header(one.base.history, one.chain[-1])
+    how = f", from before a rebuild: revision= needs id={one.base.snapshot_id}"
+    return (
+        f"{one.base.made_at} (revision {one.base.last_revision}) to "
+        f"{format_time(end.last_second)} (revision {end.last})"
+        f"{how if one.base.is_set_aside else ''}"
+    )
 
 
 def _read_point(event: ops.ActionEvent) -> tuple[int, int]:

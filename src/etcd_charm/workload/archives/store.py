@@ -175,6 +175,20 @@ class ArchiveStore:
         ]
         return [one for one in found if one.last_revision > one.base.revision]
 
+    def has_key(self, base: Base) -> bool:
+        """Whether the key opens a snapshot, and the first and the last encrypted changes after it."""
+        segments = self._list_history(base.history)
+        chain = find_chain(segments, base.revision)
+        later = [segments[span] for span in chain if span.last > base.revision]
+        closed = [name for name in later if name.endswith(ENCRYPTED)]
+        return all(map(self._has_key, (base.snapshot_id, *closed[:1], *closed[-1:])))
+
+    def _has_key(self, name: str) -> bool:
+        if not name.endswith(ENCRYPTED):
+            return True
+        start = self._objects.read_start(name, encryption.HEADER_BYTES)
+        return not encryption.has_another_key(start, self._key)
+
     def read_header(self, history: str, span: Span) -> Header:
         """Return what a segment says of itself.
 
@@ -201,6 +215,9 @@ class ArchiveStore:
             chain = find_chain(segments, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             try:
+                is_spare = bool(names) and not reached and chain[0].last == found.base.revision
+                if is_spare and not self._has_key(names[0]):
+                    del names[0]  # the snapshot has its changes, and a newer key
                 for name, data in self._objects.read_all(names):
                     opened = self._open(name, data)
                     header = _decode(name, opened)

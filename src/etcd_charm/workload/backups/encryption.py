@@ -93,6 +93,14 @@ def decrypt(pieces: Iterable[bytes], secret: str) -> Iterator[bytes]:
             raise DecryptionError("is damaged: take another one") from error
 
 
+def has_another_key(start: bytes, secret: str) -> bool:
+    """Whether the header of a file says that this is not its secret."""
+    if len(start) < HEADER_BYTES or not start.startswith((MAGIC, MAGIC_MARKED)):
+        return False
+    _, check = _derive_shared(secret, start[len(MAGIC) : HEADER_BYTES - CHECK_BYTES])
+    return not hmac.compare_digest(check, start[HEADER_BYTES - CHECK_BYTES : HEADER_BYTES])
+
+
 def measure(size_bytes: int) -> int:
     """Return how long a file of this size is when it is encrypted."""
     chunks = max(1, -(-size_bytes // CHUNK_BYTES))

@@ -208,6 +208,12 @@ class ObjectStore(SnapshotStore):
             found = client.stat_object(self._bucket.name, self._name(snapshot_id))
         return str((found.metadata or {}).get(f"x-amz-meta-{PLACE}", ""))
 
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        with self._connect() as client:
+            answer = client.get_object(self._bucket.name, self._name(name), length=size_bytes)
+            with closing(answer):
+                return answer.read(size_bytes)
+
     def list_names(self, folder: str) -> list[str]:
         prefix = self._name(f"{folder}/")
         with self._connect() as client:

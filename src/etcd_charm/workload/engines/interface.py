@@ -355,6 +355,9 @@ class SnapshotStore(Protocol):
     def read_place(self, snapshot_id: str) -> str:
         """Return where in a cluster's history a snapshot is; empty where it does not say."""
 
+    def read_start(self, name: str, size_bytes: int) -> bytes:
+        """Return the first bytes of an object."""
+
     def list_names(self, folder: str) -> list[str]:
         """Return the names of all objects in a folder and below, without the folder's."""
 
