@@ -274,6 +274,26 @@ def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):
     assert act(b, state, "list-snapshots")["restorable"].startswith("not with this snapshot-key")
 
 
+@pytest.mark.parametrize(
+    ("second", "is_late", "is_snapshot"), [(15, False, True), (21, False, True), (15, True, False)]
+)
+def test_a_time_before_the_first_archived_change_is_the_snapshot(
+    bench, store, second, is_late, is_snapshot
+):
+    """On a quiet cluster that change may be the very mistake."""
+    b, state = related(bench)
+    del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
+    builder = SegmentBuilder(1)
+    for revision in range(21, 31):
+        row = encode_key_value(b"k", 2, revision, revision - 1, b"v", 0)
+        builder.add([(revision << 21, row)], NOON + revision, is_late=is_late)
+    store.objects[f"app/changes/1/{name_segment(21, 30)}"] = builder.finish({})
+    b.engine.store = place_in(state, store)
+    when = format_time(NOON + second)
+    act(b, state, "restore", time=when)
+    assert b.engine.replayed[1] == ["--to-revision=20" if is_snapshot else f"--to-time={when}"]
+
+
 def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):
     b, state = related(bench)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]

@@ -71,6 +71,8 @@ class Past:
                 key = read_snapshot_key(self._charm)
                 self._workload.open_store(bucket).get(chosen.base.snapshot_id, stream, key)
             archive.fetch(chosen, changes, revision=revision, second=second)
+            if second and chosen.base.is_state_at(second, changes):
+                revision = chosen.base.revision
             until = f"--to-revision={revision}" if revision else f"--to-time={format_time(second)}"
             yield self._workload.replay_changes(source, changes, [until])
 

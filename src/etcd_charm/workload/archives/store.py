@@ -32,6 +32,7 @@ from etcdwire.changes.segments import (
 )
 from etcdwire.data_classes import frozen
 from kvclient.archive.chain import find_chain
+from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time
 
 LOOKED_AT: Final = 20
@@ -62,6 +63,25 @@ class Base:
     def is_set_aside(self) -> bool:
         """Whether its cluster has lost changes since, and has others at the same revisions."""
         return self.history != name_history(self.cluster_id)
+
+    def is_state_at(self, second: int, changes: Path) -> bool:
+        """Whether a time lies between the snapshot and the first later change in a folder.
+
+        The changes alone do not know that: the snapshot's own revision may be older than they are.
+
+        Raises:
+            NeedsOperator: the segment with that change is damaged.
+        """
+        span = next((one for one in list_spans(changes) if one.last > self.revision), None)
+        if span is None or self.made_at > format_time(second):
+            return False
+        name = name_segment(*span)
+        try:
+            moments = decode_segment((changes / name).read_bytes()).moments
+        except SegmentError as error:
+            raise NeedsOperator(f"{name} {error}") from error
+        first = next(moment for moment in moments if moment.revision > self.revision)
+        return first.second >= second and not first.is_late
 
 
 @frozen
