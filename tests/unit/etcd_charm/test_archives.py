@@ -7,7 +7,7 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import format_place
-from etcd_charm.workload.archives.store import ENDED, ArchiveStore
+from etcd_charm.workload.archives.store import ENDED, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import ArchiveReport
 from etcdwire.changes.rows import revision_of
@@ -292,6 +292,20 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(
     when = format_time(NOON + second)
     act(b, state, "restore", time=when)
     assert b.engine.replayed[1] == ["--to-revision=20" if is_snapshot else f"--to-time={when}"]
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_changes_are_restored_as_far_back_as_they_are_kept(bench, store, is_named):
+    b, state = related(bench)
+    for number in range(LOOKED_AT):
+        name = f"app/etcd-snapshot-4.{number}.tar.gz"
+        store.objects[name], store.places[name] = b"", format_place(1, 25, 25)
+    b.engine.store = place_in(state, store)
+    if is_named:
+        act(b, state, "restore", revision=12, id=min(b.engine.store.places))
+    else:
+        act(b, replace(state, config={"snapshot-retention": 30}), "restore", revision=12)
+    assert b.engine.replayed[1] == ["--to-revision=12"]
 
 
 def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):

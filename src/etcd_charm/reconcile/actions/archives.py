@@ -25,6 +25,10 @@ class Past:
         self._charm = charm
         self._workload = workload
 
+    @property
+    def _kept(self) -> int:
+        return int(self._charm.config["snapshot-retention"])
+
     def _open(self, snapshot_id: str = "") -> "ArchiveStore | None":
         """Return the archive of this application, or of the one that has taken a snapshot."""
         from etcd_charm.workload.archives.store import ArchiveStore  # noqa: PLC0415 - takes a while
@@ -42,7 +46,7 @@ class Past:
         if archive is None:
             return {}
         found: dict[tuple[str, int], list[Restorable]] = {}
-        for one in archive.list_restorable():
+        for one in archive.list_restorable(self._kept):
             found.setdefault((one.base.history, one.last_revision), []).insert(0, one)
         lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
         return {"restorable": "\n".join(lines)} if lines else {}
@@ -60,7 +64,8 @@ class Past:
             raise ActionRefused(
                 "time= and revision= are for changes in a bucket: relate s3-parameters"
             )
-        chosen = _choose(archive.list_restorable(), event, second, revision)
+        found = archive.list_restorable(self._kept, read_text(event, "id"))
+        chosen = _choose(found, event, second, revision)
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
             changes.mkdir()

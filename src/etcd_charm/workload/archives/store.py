@@ -172,9 +172,13 @@ class ArchiveStore:
             if (span := parse_name(name.removesuffix(ENCRYPTED)))
         }
 
-    def list_bases(self, count: int = LOOKED_AT) -> list[Base]:
-        """Return those of the newest snapshots that say where they are, the newest first."""
-        entries = self._objects.list_snapshots(self._folder)[:count]
+    def list_bases(self, count: int = LOOKED_AT, snapshot_id: str = "") -> list[Base]:
+        """Return those of the newest snapshots that say where they are, the newest first.
+
+        With an id that snapshot is among them, however old it is.
+        """
+        listed = self._objects.list_snapshots(self._folder)
+        entries = [*listed[:count], *(e for e in listed[count:] if str(e.path) == snapshot_id)]
         ends = self._list_ends()
         found = [_read_base(one, self._objects.read_place(str(one.path)), ends) for one in entries]
         return [base for base in found if base is not None]
@@ -185,9 +189,12 @@ class ArchiveStore:
         parts = {name.partition("/")[0].partition(".") for name in names}
         return sorted((int(second), cluster) for cluster, _, second in parts if second.isdigit())
 
-    def list_restorable(self) -> list[Restorable]:
-        """Return what changes continue, by snapshot, the newest first."""
-        bases = self.list_bases()
+    def list_restorable(self, kept: int = 0, snapshot_id: str = "") -> list[Restorable]:
+        """Return what changes continue, by snapshot, the newest first.
+
+        ``kept``: for how many snapshots changes are kept.
+        """
+        bases = self.list_bases(max(kept, LOOKED_AT), snapshot_id)
         segments = {name: self._list_history(name) for name in {base.history for base in bases}}
         found = [
             Restorable(base, tuple(find_chain(segments[base.history], base.revision)))
