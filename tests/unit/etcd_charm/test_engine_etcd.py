@@ -24,6 +24,7 @@ from etcd_charm.workload.engines.etcd import (
 )
 from etcd_charm.workload.engines.interface import REVISION_MARGIN, RestoreOrder, Supplies
 from etcd_charm.workload.key_files import KeyFiles
+from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_workload_files import NOW, ROOT, authorities, make_wanted, paths
@@ -158,7 +159,8 @@ def frame(kind: int, data: bytes) -> bytes:
 def test_a_stopped_etcd_is_read_for_how_far_it_is(paths, tmp_path, end):
     """One that was started without a quorum has never answered. Its log may end in torn records."""
     engine = EtcdEngine(paths)
-    assert engine.read_position(tmp_path) == LogPosition()
+    with pytest.raises(host.ProgramFailed, match="there is no log"):
+        engine.read_position(tmp_path)
     folder = tmp_path / "member/wal"
     folder.mkdir(parents=True)
     states = [frame(3, bytes([0x08, 2, 0x18, commit])) for commit in (3, 8, 9)]

@@ -246,6 +246,8 @@ class EtcdEngine(Engine):
 
         etcd's forced start cuts off the rest.
         """
+        if not any(data.glob("member/wal/*.wal")):
+            raise host.ProgramFailed(f"{data}/member/wal: there is no log")
         committed = etcd_log.read_committed(data)
         return LogPosition(1 if committed else 0, committed)
 
