@@ -4,7 +4,7 @@ One member of each engine, values of 400 bytes, keys written in random order. At
 stopped and started: measured are the time until the first answer, the memory of the process itself
 (``RssAnon``: pages of files are the kernel's to take back) and random puts and gets over all keys.
 At the last size, beside clients that write, a member joins and a million keys are deleted at once.
-Writes ``benchmarks/results/large.md``.
+Writes the tables of ``benchmarks/results/large.md``; the sections behind them stay.
 """
 
 from __future__ import annotations
@@ -212,9 +212,12 @@ def main() -> None:
     for engine in options.engines.split(","):
         with tempfile.TemporaryDirectory(dir=options.directory) as directory:
             measure(engine, sizes, Path(directory), rows)
+    former = options.out.read_text() if options.out.exists() else ""
+    sections = "".join(former.partition("\n## ")[1:])
     options.out.write_text(
         "# Stores that grow to millions of keys\n\n"
-        f"Values of {len(VALUE)} bytes, random keys, one member (`./run bench large`). Memory is the "
+        f"Values of {len(VALUE)} bytes, random keys, one member "
+        f"(`./run bench large --millions {options.millions}`). Memory is the "
         "process' own, without pages of files; in brackets is the member's processor time for each "
         f"request. {describe_run()}.\n\n"
         "| engine | million keys | memory when written | start until it answers "
@@ -223,7 +226,7 @@ def main() -> None:
         f"With {sizes[-1] / 1e6:g} million keys, beside {CLIENTS} clients that put as fast as they are "
         "answered; all members are on one disk:\n\n"
         "| engine | event | takes | puts per s | longest put |\n"
-        f"|{'---|' * 5}\n{''.join(rows.events)}"
+        f"|{'---|' * 5}\n{''.join(rows.events)}{sections}"
     )
     print(options.out.read_text())
 
