@@ -1,7 +1,9 @@
 """Steps on a machine whose service only notes what it is told: their order, and the way back."""
 
+import json
 import shutil
 import tarfile
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -255,3 +257,23 @@ def test_a_log_that_cannot_be_read_does_not_count_as_empty_in_a_rebuild(machine)
     (machine.paths.data / "wal").unlink()
     machine.workload.execute(StopForRebuild("r1"), None)
     assert (memory.load().rebuild_id, memory.load().log_index) == ("r1", 0)
+
+
+def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
+    machine, tmp_path, monkeypatch
+):
+    """It runs as root, and before the restart that makes the folder of the audit log."""
+    configs = []
+
+    @contextmanager
+    def run_beside(arguments, log, _environment):
+        configs.append(Path(arguments[-1]).read_text())
+        log.touch()
+        yield lambda: False
+
+    monkeypatch.setattr(host, "run_beside", run_beside)
+    present = machine.workload._wanted
+    wanted = replace(present, settings=replace(present.settings, audit_log="all"))
+    with pytest.raises(NeedsOperator, match="it said nothing"):
+        restoring.prove(machine.workload._machine, tmp_path / "tried", wanted)
+    assert [key for key in json.loads(configs[0]) if "audit" in key] == []

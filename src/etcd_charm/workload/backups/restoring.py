@@ -243,7 +243,8 @@ def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = 
         "initial-cluster": f"{wanted.member_name}={peer_url}",
         "initial-cluster-state": "existing",
         "log-level": "warn",
-        **machine.engine.list_options(wanted.settings),
+        # The audit log is the serving member's, which could not open a file that root has made.
+        **machine.engine.list_options(replace(wanted.settings, audit_log="off")),
         **security,
     }
     with tempfile.TemporaryDirectory(prefix="etcd-proof-") as directory:
