@@ -33,6 +33,8 @@ class Story:
         self.key = ""
         self.rows: list[Row] = []
         """The cluster's history; the first row has revision 2."""
+        self.seconds: dict[Row, int] = {}
+        self.has_changed_key = False
         self.snapshots: dict[str, tuple[list[Row], list[Row]]] = {}
         """The rows of each, and of the history that it is part of."""
 
@@ -46,6 +48,7 @@ class Story:
             revision = len(self.rows) + 2
             value = encode_key_value(b"k", 2, revision, revision - 1, b"%d" % self.second, 0)
             self.rows.append((revision << 21, value))
+            self.seconds[self.rows[-1]] = self.second
             builder.add(self.rows[-1:], self.second)
         self.archive.put("1", name_segment(builder.first, builder.last), builder.finish({}))
 
@@ -61,6 +64,7 @@ class Story:
         self.archive.set_aside(1, self.second)
 
     def change_key(self) -> None:
+        self.has_changed_key = True
         self.key = self.rng.choice(("", f"the phrase of {self.second}"))
 
     def drop(self) -> None:
@@ -72,6 +76,10 @@ class Story:
         own, whole = self.snapshots[found.base.snapshot_id]
         changes = History(folder, found.base.revision).rows(found.last_revision, *own[-1:])
         assert [*own, *changes] == whole
+        if own and found.chain[0].first <= found.base.revision and not self.has_changed_key:
+            made = self.seconds[own[-1]]
+            assert self.archive.has_changes_of(found.base, made)
+            assert not self.archive.has_changes_of(found.base, made + 1)
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -288,6 +288,7 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(
         row = encode_key_value(b"k", 2, revision, revision - 1, b"v", 0)
         builder.add([(revision << 21, row)], NOON + revision, is_late=is_late)
     store.objects[f"app/changes/1/{name_segment(21, 30)}"] = builder.finish({})
+    store.places["app/etcd-snapshot-2.tar.gz"] = format_place(1, 20, 20)
     b.engine.store = place_in(state, store)
     when = format_time(NOON + second)
     act(b, state, "restore", time=when)
@@ -306,6 +307,21 @@ def test_changes_are_restored_as_far_back_as_they_are_kept(bench, store, is_name
     else:
         act(b, replace(state, config={"snapshot-retention": 30}), "restore", revision=12)
     assert b.engine.replayed[1] == ["--to-revision=12"]
+
+
+@pytest.mark.parametrize("made", [15, 12])
+def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(bench, store, made):
+    """It was taken in the second of the mistake, or the bucket's clock is behind."""
+    b, state = related(bench)
+    store.places["app/etcd-snapshot-2.tar.gz"] = format_place(1, 15, 15)
+    b.engine.store = place_in(state, store)
+    snapshot_id = f"{name_own_folder(state)}/etcd-snapshot-2.tar.gz"
+    b.engine.store.made[snapshot_id] = when = format_time(NOON + made)
+    act(b, state, "restore", time=when)
+    assert b.engine.replayed[1] == [f"--to-time={when}"]
+    assert name_segment(1, 10) in b.engine.replayed[0]
+    with pytest.raises(testing.ActionFailed, match="is from before that"):
+        act(b, state, "restore", time=when, id=snapshot_id)
 
 
 def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):

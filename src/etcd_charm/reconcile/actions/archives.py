@@ -64,8 +64,7 @@ class Past:
             raise ActionRefused(
                 "time= and revision= are for changes in a bucket: relate s3-parameters"
             )
-        found = archive.list_restorable(self._kept, read_text(event, "id"))
-        chosen = _choose(found, event, second, revision)
+        chosen = _choose(archive, self._kept, read_text(event, "id"), second, revision)
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
             changes.mkdir()
@@ -108,18 +107,17 @@ def _read_point(event: ops.ActionEvent) -> tuple[int, int]:
 
 
 def _choose(
-    found: "list[Restorable]", event: ops.ActionEvent, second: int, revision: int
+    archive: "ArchiveStore", kept: int, snapshot_id: str, second: int, revision: int
 ) -> "Restorable":
     """Return the newest snapshot before the point; or the one that the operator names."""
-    snapshot_id = read_text(event, "id")
-    for one in found:
+    for one in archive.list_restorable(kept, snapshot_id):
         if snapshot_id:
             is_right = one.base.snapshot_id == snapshot_id
         elif revision:  # the cluster has used the revisions again that it has lost
             is_right = one.base.last_revision <= revision and not one.base.is_set_aside
         else:
             is_right = one.base.made_at <= format_time(second)
-        if is_right:
+        if is_right and not (second and archive.has_changes_of(one.base, second)):
             return one
     raise ActionRefused(
         "no snapshot in the bucket is from before that and continued by archived changes: see the "

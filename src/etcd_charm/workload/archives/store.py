@@ -10,6 +10,7 @@ then set aside under the time, and with it the snapshots from before: later chan
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -201,6 +202,23 @@ class ArchiveStore:
             for base in bases
         ]
         return [one for one in found if one.last_revision > one.base.revision]
+
+    def has_changes_of(self, base: Base, second: int) -> bool:
+        """Whether the archive shows that a snapshot may have changes of a second, or later ones.
+
+        The snapshot's own time does not tell: it is in whole seconds, and by the bucket's clock.
+        """
+        last = base.last_revision
+        segments = self._list_history(base.history)
+        for span, name in segments.items():
+            if not span.first <= last <= span.last:
+                continue
+            with suppress(NeedsOperator, SegmentError):  # joined meanwhile, or of a former key
+                ((_, data),) = self._objects.read_all((name,))
+                moments = decode_segment(self._open(name, data)).moments
+                own = next(moment for moment in moments if moment.revision >= last)
+                return own.second >= second and not own.is_late
+        return False
 
     def has_key(self, base: Base) -> bool:
         """Whether the key opens a snapshot, and the first and the last encrypted changes after it."""
