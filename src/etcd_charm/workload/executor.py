@@ -199,21 +199,44 @@ class LocalWorkload(Workload):
         ):
             digest.update(part.encode())
         self._fingerprint = digest.hexdigest()[:FINGERPRINT_CHARS]
-        self._write_config()
+        self._write_for_next_start()
         # A member that merely starts again has not moved its data.
         followed = f"{self._fingerprint}-moved" if self._target else self._fingerprint
         return Prepared(
             followed, server_authority, requests, served=wanted.addresses.served, flaw=flaw
         )
 
+    def _write_for_next_start(self) -> None:
+        """Write the engine's files, and notice a member that follows options which were taken back.
+
+        While it waits for its turn, systemd may start it with the new files, and gives it a higher
+        memory limit at once. It then needs a restart although the files are what they were.
+        """
+        memory = self._memory.load()
+        is_outdated = memory.started_with not in ("", self._fingerprint)
+        if is_outdated and not memory.outdated_run:
+            self._memory.change(outdated_run=self._service.read_run())
+        self._write_config()
+        if memory.outdated_run and not is_outdated:
+            has_limit = self._find_kept_limit() in (
+                None,
+                self._desired.settings.memory_limit_bytes,
+            )
+            is_same = has_limit and self._service.read_run() == memory.outdated_run
+            self._memory.change(
+                outdated_run="", started_with=memory.started_with if is_same else ""
+            )
+
+    def _find_kept_limit(self) -> int | None:
+        unit_file = self._paths.find_unit_file(self._engine.service)
+        return config_files.find_kept_limit(unit_file, self._desired.settings.memory_limit_bytes)
+
     def _write_config(self, *, is_starting: bool = False) -> None:
         memory = self._memory.load()
         former = moves.find_former(memory, self._desired)
         home = self._data.choose_home(self._storage)
         engine = self._engine
-        unit_file = self._paths.find_unit_file(engine.service)
-        limit = self._desired.settings.memory_limit_bytes
-        kept = None if is_starting else config_files.find_kept_limit(unit_file, limit)
+        kept = None if is_starting else self._find_kept_limit()
         mode = config_files.StartMode(memory.first_start, former, memory.force_alone, kept)
         files = config_files.render_files(self._paths, engine, self._desired, home, mode)
         host.write_file(self._paths.config, files.config, mode=0o640, group=USER)
@@ -382,7 +405,9 @@ class LocalWorkload(Workload):
         ports = (ports | {settings.metrics_ports[0]}) - {0}
         charm_metrics.make_way(self._paths, self._desired.unit, ports)
         start = moves.describe_start(self._memory.load(), self._desired)
-        self._memory.change(started_with=self._fingerprint, stopped_for=(), **start)
+        self._memory.change(
+            started_with=self._fingerprint, outdated_run="", stopped_for=(), **start
+        )
 
     def _restart(self, view: ClusterView | None) -> None:
         if view is not None:

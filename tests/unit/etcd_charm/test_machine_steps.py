@@ -50,6 +50,9 @@ class Machine:
     def is_running(self):
         return self.starts
 
+    def read_run(self):
+        return str(len(self.told))
+
     def start(self):
         self.told.append("start")
         return self.starts
@@ -277,3 +280,35 @@ def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
     with pytest.raises(NeedsOperator, match="it said nothing"):
         restoring.prove(machine.workload._machine, tmp_path / "tried", wanted)
     assert [key for key in json.loads(configs[0]) if "audit" in key] == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "has_crashed", "is_due"),
+    [
+        ({"quota_bytes": 1 << 24}, False, False),
+        ({"quota_bytes": 1 << 24}, True, True),
+        ({"memory_limit_bytes": 100}, False, False),
+        ({"memory_limit_bytes": 900}, False, True),
+        ({"memory_limit_bytes": 0}, False, True),
+    ],
+)
+def test_a_member_restarts_if_it_follows_an_option_that_was_taken_back(
+    machine, typed, has_crashed, is_due
+):
+    machine.fill()
+    workload = machine.workload
+    first = replace(workload._wanted.settings, memory_limit_bytes=200)
+
+    def is_restart_due(settings) -> bool:
+        wanted = workload.prepare(replace(workload._wanted, settings=settings), None).fingerprint
+        return bool(MemoryFile(machine.paths.memory).load().started_with != wanted)
+
+    is_restart_due(first)
+    workload.execute(StartMember(), None)
+    assert is_restart_due(replace(first, **typed))
+    if has_crashed:
+        machine.start()
+    assert is_restart_due(replace(first, **typed))
+    assert [is_restart_due(first), is_restart_due(first)] == [is_due, is_due]
+    workload.execute(RestartMember("c1"), None)
+    assert not is_restart_due(first)

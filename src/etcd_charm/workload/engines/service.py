@@ -44,6 +44,12 @@ class Service:
         """Whether the engine has notified systemd that it serves clients."""
         return self._read_state() == "active"
 
+    def read_run(self) -> str:
+        """Return a text that is another one after each start, whoever has asked for it."""
+        with contextlib.suppress(host.ProgramFailed):
+            return host.read_properties(self.name, "InvocationID").get("InvocationID") or "none"
+        return "unknown"
+
     def read_start_progress(self) -> str:
         """Return what the engine says of a start that takes long, or that fails again and again.
 

@@ -57,6 +57,8 @@ class Memory:
     """Which engine this machine runs: the data is of its kind."""
     first_start: FirstStart | None = None
     started_with: str = ""
+    outdated_run: str = ""
+    """The run of the engine during which its files were changed; see `Service.read_run`."""
     founded_token: str = ""
     has_left: bool = False
     absences: dict[str, int] = field(default_factory=dict)
