@@ -267,6 +267,8 @@ class EngineFacts:
     """Whether it has served since it was started; without a quorum it cannot begin to."""
     start_progress: str = ""
     """What an engine that is not ready yet says of its start."""
+    is_locked: bool = False
+    """It serves plain http, and its data has auth on: it refuses the charm, and all without a password."""
     is_paused: bool = False
     """An operator has stopped it and wants it to stay stopped."""
     client_url: str = ""

@@ -35,6 +35,7 @@ PLAIN: Mapping[str, str] = {
 }
 """What refusals mean that operators see while members come and go."""
 
+_ANY_READ = messages.RangeRequest(key=cluster_view.QUORUM_KEY, serializable=True, count_only=True)
 _Answer = TypeVar("_Answer")
 
 
@@ -150,6 +151,18 @@ class Admin:
         said = cluster_view.ask_all(urls, lambda url: self._ask(url, cluster_view.is_disk_full))
         return [url for url in urls if said[url]]
 
+    def is_locked(self, url: str) -> bool:
+        """Whether a member in plain http wants to know who asks, which only a certificate could tell."""
+
+        def ask(client: Client) -> bool:
+            try:
+                client.range(_ANY_READ)
+            except RequestError as error:
+                return "user name is empty" in error.message
+            return False
+
+        return url.startswith("http://") and bool(self._ask(url, ask))
+
     def read_revision(self, urls: Sequence[str]) -> int:
         """Return the revision of the key space, 0 if no member answers."""
         for url in urls:
@@ -257,11 +270,8 @@ def set_role(client: Client, name: str, role: str) -> None:
 
 def ask_revision(client: Client) -> int:
     """Return the revision that a member has applied, 0 if it wants to know first who asks."""
-    request = messages.RangeRequest(
-        key=cluster_view.QUORUM_KEY, serializable=True, count_only=True
-    )
     try:
-        answer = client.call(b"/etcdserverpb.KV/Range", request, messages.RangeResponse)
+        answer = client.call(b"/etcdserverpb.KV/Range", _ANY_READ, messages.RangeResponse)
     except RequestError:
         return 0
     return answer.header.revision if answer.header else 0

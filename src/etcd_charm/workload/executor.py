@@ -269,6 +269,7 @@ class LocalWorkload(Workload):
             is_running=is_running,
             is_ready=is_ready,
             start_progress=self._service.read_start_progress() if is_running else "",
+            is_locked=is_ready and self._admin.is_locked(memory.serving_url),
             is_paused=memory.paused,
             client_url=memory.serving_url,
             has_former_copy=bool(memory.former_home),

@@ -34,10 +34,14 @@ def test_the_only_unit_is_replaced_without_a_pause_between_the_commands(juju, tm
 
 
 def test_a_lone_member_speaks_plain_http_and_tls_again(juju, tmp_path):
+    path = juju.run(leader_of(juju.status()), "snapshot").results["snapshot"]["path"]
     juju.config("etcd", {"tls": False})
     text = "cluster is healthy with 1 member, plain http"
     juju.wait(lambda status: text in str(status.apps["etcd"].units), successes=1)
     unit = leader_of(juju.status())
+    restored = juju.run(unit, "restore", {"path": path}).results["restore"]  # it has auth on
+    assert int(restored["revision"]) > 1
+    juju.wait(lambda status: text in str(status.apps["etcd"].units), successes=1)
     url = "http://127.0.0.1:2379/v3/kv/range"
     answer = juju.exec(f'curl -sS {url} -d \'{{"key": "a2VwdA=="}}\'', unit=unit).stdout
     assert '"count":"1"' in answer

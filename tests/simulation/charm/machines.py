@@ -160,7 +160,7 @@ class Machines:
         doors += [self.units[peer.unit] for peer in peers if peer.member_id]
         doors += [self.units[name] for name in unit.doors]
         for door in doors:
-            if door.is_running and door.cluster is not None:
+            if door.is_running and door.cluster is not None and door.cluster.lets_in():
                 view = door.cluster.view()
                 if flaky and self.faults and self.rng.random() < 0.05:
                     return replace(view, has_quorum=False, leader_id=NO_MEMBER)
@@ -195,6 +195,7 @@ class Machines:
             started_with=unit.started_with,
             founded_token=unit.founded_token,
             has_left=unit.has_left,
+            is_locked=unit.is_running and unit.cluster is not None and not unit.cluster.lets_in(),
             is_paused=unit.is_paused,
             restore_id=unit.restore.restore_id if unit.restore else "",
             restore_state=unit.restore_state,

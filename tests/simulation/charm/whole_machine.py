@@ -100,7 +100,7 @@ class WholeMachine(FakeEngine):
         doors += [unit for unit in self.model.present if unit.client_url in peer_urls]
         doors += [self.model.units[name] for name in self.actor.doors]
         for door in doors:
-            if door.is_running and door.cluster is not None:
+            if door.is_running and door.cluster is not None and door.cluster.lets_in():
                 view = door.cluster.view()
                 if view.has_quorum:
                     names = {member.name for member in view.members}

@@ -263,6 +263,18 @@ def test_a_member_that_cannot_serve_without_a_quorum_needs_no_turn(is_ready, has
     assert plan.steps == ((RestartMember("c2"),) if is_stuck else ())
 
 
+@pytest.mark.parametrize("scheme", ["https", "http"])
+def test_a_member_in_plain_http_that_has_auth_on_restarts_with_tls_or_asks_for_it(scheme):
+    """It does not even list the members."""
+    engine = EngineFacts(
+        is_running=True, is_ready=True, is_locked=True, data=DataState.OURS, started_with="c1"
+    )
+    url = f"{scheme}://10.0.0.0:2379"
+    plan = decide(facts(1, engine=engine, wanted="c2", view=None, client_url=url))
+    assert plan.steps == ((RestartMember("c2"),) if scheme == "https" else ())
+    assert ("set the option tls to true" in plan.blocked) == (scheme == "http")
+
+
 def dying(*units: int, **changes) -> Facts:
     known = facts(*units, **changes)
     return dataclasses.replace(known, is_dying=True, units_alive=known.units_alive - {ME})

@@ -34,6 +34,9 @@ PROMOTE_SOON_S = 1
 """The promotion is the next change, so it needs the next hook."""
 UNREACHABLE_RETRY_S = 10
 """A cluster that does not answer is usually electing a leader; asking again is cheap."""
+LOCKED = (
+    "the data has auth on, and in plain http the charm cannot log in: set the option tls to true"
+)
 
 
 def decide_join(facts: Facts) -> Plan:
@@ -142,6 +145,8 @@ def decide_membership(facts: Facts) -> Plan:
         return _decide_stopped(facts)
     view = facts.view
     if view is None or not view.has_quorum:
+        if facts.engine.is_locked and facts.client_url.startswith("http://"):
+            return Plan(blocked=LOCKED)
         reason = facts.engine.start_progress or "waiting for the cluster to answer with a quorum"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     member = facts.member

@@ -70,9 +70,10 @@ def _awaits_quorum(facts: Facts) -> bool:
 
     A machine that lost power may have started it with files that keep the others from finding it.
     Then no turn is ever granted, and its restart is what all wait for. It interrupts no client.
+    The same holds for one in plain http whose data came with auth on, as a snapshot's may.
     """
     has_quorum = facts.view is not None and facts.view.has_quorum
-    return not facts.engine.is_ready and not has_quorum
+    return (not facts.engine.is_ready or facts.engine.is_locked) and not has_quorum
 
 
 def is_alone(facts: Facts) -> bool:

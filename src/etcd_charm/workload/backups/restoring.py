@@ -219,8 +219,8 @@ def verify_snapshot(machine: Machine, wanted: Wanted, storage: Path | None, sour
 def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = None) -> Proof:
     """Run a throw-away member on a data directory, on loopback; return what it says of itself.
 
-    It serves with this unit's certificates, so that it is asked as `root`: with users in the data
-    no client could ask it for its revision and hash.
+    It serves with this unit's certificates, whatever the option `tls` says, so that it is asked as
+    `root`: with users in the data no client could ask it for its revision and hash.
 
     With `access` the data gets these users, and auth. Otherwise data that came without users would
     be open to every certificate, from when it serves until the Juju leader sees to that.
@@ -229,7 +229,7 @@ def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = 
         NeedsOperator: it does not come to lead its one-member cluster.
     """
     client_port, peer_port = find_ports(2)
-    security = _list_security(machine.paths) if wanted.settings.tls else {}
+    security = _list_security(machine.paths)
     client_url = f"{'https' if security else 'http'}://127.0.0.1:{client_port}"
     peer_url = f"http://127.0.0.1:{peer_port}"
     tls = machine.admin.tls if security else ClientTLS()
