@@ -90,3 +90,20 @@ def test_whatever_happens_often_the_units_agree_in_the_end(seed: int) -> None:
     world = tell_storm(seed)
     assert is_converged(world) or is_lost(world), explain(seed, world)
     assert is_lost(world) or not world.list_lost(), explain(seed, world)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 5))
+def test_a_snapshot_with_users_is_restored_in_plain_http(seed: int) -> None:
+    """Storms seldom leave the option `tls` alone after that, and changing it is a way out."""
+    world = World(seed, leader_hears_itself=seed % 2 == 0)
+    world.faults = False
+    world.configure(tls=False)
+    for _ in range(1 + seed % 3):
+        world.add_unit()
+    settle(world)
+    world.restore()
+    for unit in world.staying:
+        unit.snapshot_has_auth = True
+    settle(world)
+    assert len(world.clusters) == 2
+    assert is_converged(world), explain(seed, world)
