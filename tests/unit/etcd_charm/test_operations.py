@@ -330,6 +330,19 @@ def test_foreign_data_is_adopted_only_when_it_is_confirmed(bench):
     assert b.engine.is_running
 
 
+@pytest.mark.parametrize("option", ["auth-enabled", "tls"])
+def test_auth_is_turned_off_in_adopted_data_if_the_options_say_so(bench, option):
+    b = bench()
+    b.engine.data = DataState.FOREIGN
+    relations = {testing.PeerRelation("cluster")}
+    state = testing.State(leader=True, relations=relations, config={option: False})
+    for event in (b.context.on.leader_elected, b.context.on.config_changed, b.context.on.start):
+        state = b.run(event(), state)
+    state = b.run(b.context.on.action("adopt-data", params={"confirm": True}), state)
+    assert app_bag(state).get("access") == "unknown"
+    assert b.engine.prepared[-1].settings.tls, "only a certificate may turn it off"
+
+
 def test_a_member_id_is_not_guessed(bench):
     b, state = with_three(bench)
     with pytest.raises(testing.ActionFailed, match="etcd0, etcd1, etcd2"):

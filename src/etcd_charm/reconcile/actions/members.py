@@ -7,6 +7,7 @@ from collections.abc import Callable
 import ops
 
 from etcd_charm.cluster.facts import Claim, DataState, MemberView, Rebuild, name_member
+from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
 from etcd_charm.cluster.members.rollout import are_others_healthy
@@ -285,5 +286,7 @@ class MemberActions:
                 "the data becomes this application's: repeat this with confirm=true"
             )
         self.context.workload.adopt_data(facts.claim.token)
+        if juju.is_leader:  # the data may have auth on
+            self.context.lead(juju)[bags.ACCESS] = UNKNOWN
         self.context.carry_out()
         event.set_results({"output": self.context.reconciler.describe().message})
