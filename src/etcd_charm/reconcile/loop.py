@@ -31,6 +31,7 @@ from etcd_charm.reconcile.gather import JujuFacts, gather
 from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations.backups import (
     catch_up,
+    describe_archiver,
     keep_archiver,
     look_at_bucket,
     request_bucket,
@@ -197,6 +198,8 @@ class Reconciler:
             return self._report_problems(juju)
         facts = self._look[1] if self._look else self.observe(juju, None)
         facts = look_at_bucket(self._charm, self._workload, facts)
+        problem = describe_archiver(self._workload.read_archiver(), facts.now_s)
+        facts = replace(facts, archive_problem=problem)
         plan = decide(facts)
         if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
             waiting = plan.waiting

@@ -644,6 +644,9 @@ class LocalWorkload(Workload):
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> ArchiveReport:
         archiving.keep(self._paths, unit, wanted)
+        return self.read_archiver()
+
+    def read_archiver(self) -> ArchiveReport:
         return archiving.read_report(self._paths)
 
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:

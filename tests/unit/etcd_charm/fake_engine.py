@@ -483,6 +483,9 @@ class FakeEngine:
         self.archiving = wanted
         return self.archive_report
 
+    def read_archiver(self) -> ArchiveReport:
+        return self.archive_report
+
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         if self.archiving is not None:
             self.archiving = replace(self.archiving, collects=False) if brings_rest else None

@@ -88,6 +88,13 @@ def test_the_application_says_what_archiving_lacks(bench, report, text, is_watch
     assert [after_s for after_s, _ in b.engine.wakes] == [60] * is_watched, "nobody tells its end"
 
 
+def test_an_action_does_not_hide_that_no_changes_are_archived(bench):
+    b, state = related(bench)
+    b.engine.archive_report = ArchiveReport(5, "it is full")
+    state = b.run(b.context.on.action("health"), state)
+    assert "no changes archived for" in state.app_status.message
+
+
 def test_the_bucket_says_what_can_be_restored(store):
     newest, oldest = ArchiveStore(store, "app").list_restorable()
     assert (newest.base.revision, newest.last_revision) == (20, 30)

@@ -25,7 +25,7 @@ from etcd_charm.cluster.interfaces.buckets import (
 from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.endpoints import list_relations
-from etcd_charm.workload.engines.interface import Archiving, Workload
+from etcd_charm.workload.engines.interface import ArchiveReport, Archiving, Workload
 
 ENDPOINT: Final = "s3-parameters"
 VERSIONS: Final = {"version": "1", "lib-version": "1.0"}
@@ -191,10 +191,16 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fac
             urls=tuple(sorted(url for one in facts.view.voters for url in one.client_urls)),
         ),
     )
-    if report.problem and facts.now_s - report.since_s >= PATIENCE_S:
-        age = format_age(facts.now_s - report.since_s)
-        return replace(facts, archive_problem=f"no changes archived for {age}: {report.problem}")
+    if problem := describe_archiver(report, facts.now_s):
+        return replace(facts, archive_problem=problem)
     if report.lacks_snapshot:
         text = "archived changes need a snapshot to go on from: run the action snapshot"
         return replace(facts, archive_note=text)
     return facts
+
+
+def describe_archiver(report: ArchiveReport, now_s: int) -> str:
+    """Return what has kept changes from the bucket for long enough to be said."""
+    if not report.problem or now_s - report.since_s < PATIENCE_S:
+        return ""
+    return f"no changes archived for {format_age(now_s - report.since_s)}: {report.problem}"

@@ -549,6 +549,9 @@ class Workload(OptionsHere, Protocol):
     def keep_archiver(self, unit: str, wanted: Archiving) -> ArchiveReport:
         """Have this unit archive changes; return how that goes."""
 
+    def read_archiver(self) -> ArchiveReport:
+        """Return how archiving goes on this unit, and change nothing."""
+
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         """Take no more changes here; those that are not in the bucket yet may still get there."""
 
