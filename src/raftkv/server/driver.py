@@ -69,6 +69,7 @@ from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.space import Space
 from raftkv.server.disks.threads import LogThread
 from raftkv.server.following.part import Following
+from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThread
 from raftkv.server.process.notify import Watchdog
@@ -142,6 +143,7 @@ class Driver:
         self._level = self.replica.membership.level
         self._commands: list[bytes] = []
         self._waiters: list[object] = []
+        self._held = HeldWrites()
         self._reads: list[object] = []
         self._questions: list[LeaseQuestion] = []
         self._inputs: list[Input] = []
@@ -186,7 +188,7 @@ class Driver:
         self.loop.call_later(heartbeat_s, self._tick)
         self._inputs.append(Tick(monotonic_ms()))
         self._schedule()
-        self._expire_parked()
+        self._refuse_overdue()
         self._chores.tick()
         self.following.tick()
         if not self.readiness.is_over:
@@ -277,7 +279,12 @@ class Driver:
 
     def _take_inputs(self) -> list[Input]:
         inputs, self._inputs = self._inputs, []
-        if self._commands and not self._store.files.thread.is_overloaded:  # else: at a later tick
+        if self._store.files.thread.is_overloaded:  # they are released at a later tick
+            now = self.loop.time()
+            self._commands, self._waiters = self._held.hold(self._commands, self._waiters, now)
+        elif self._held:
+            self._commands, self._waiters = self._held.release(self._commands, self._waiters)
+        if self._commands:
             inputs.append(Propose(self._commands, self._waiters))
             self._commands, self._waiters = [], []
         if self._reads:
@@ -442,13 +449,16 @@ class Driver:
         self._waiters += waiters
         self._schedule()
 
-    def _expire_parked(self) -> None:
+    def _refuse_overdue(self) -> None:
         now = self.loop.time()
         expired: list[object] = []
         while self._parked and self._parked[0][0] <= now:
             expired.append(self._parked.popleft()[2])
         if expired:
             notify_rejected(Rejected(expired, Rejection.NO_LEADER))
+        if refused := self._held.take_refused(now):
+            self.figures.proposals_failed += len(refused)
+            notify_rejected(Rejected(refused, Rejection.OVERLOADED))
 
     def read(self, waiter: Waiter) -> None:
         """Answer after a read round."""

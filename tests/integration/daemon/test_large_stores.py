@@ -10,13 +10,16 @@ from pathlib import Path
 import pytest
 
 from etcdwire import messages as m
+from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError
 from raftkv.backend.environment import Environment
 from raftkv.backend.key_index import read_state
 from raftkv.backend.schema import Table
 from raftkv.server.disks.threads import BACKLOG_BYTES
+from raftkv.server.held_writes import WAIT_MAX_S
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.servers import SOURCES, Cluster, Process
+from tests.kit.waiting import wait_for
 
 ROWS_IN_MEMORY = 300
 
@@ -120,7 +123,7 @@ def test_a_release_that_knows_no_index_takes_the_data_and_gives_it_back(tmp_path
 
 
 def test_writes_wait_while_the_store_takes_no_rows(tmp_path: Path) -> None:
-    """Else they would pile up in memory."""
+    """Else they would pile up in memory. They do not wait for ever, and leases end meanwhile."""
     value, keys = bytes(1 << 20), []
 
     def fill(client: Client) -> None:
@@ -133,11 +136,21 @@ def test_writes_wait_while_the_store_takes_no_rows(tmp_path: Path) -> None:
         store = Environment(tmp_path / member.name / "member" / "store")
         with closing(store), Client([member.client_url], timeout_s=3) as client:
             store.count_written(Table.ROWS)  # takes the lock that the flush thread needs
+            lease_id = client.lease_grant(int(WAIT_MAX_S) + 3).lease_id
+            client.put(b"leased", b"v", lease=lease_id)
             with pytest.raises(KvClientError):
                 fill(client)
             assert len(keys) * len(value) > BACKLOG_BYTES
             assert client.get(keys[-1]) == value
+            request = encode(m.PutRequest(b"refused", b"v"))
+            with (
+                closing(client.dial()) as connection,
+                pytest.raises(KvClientError, match="too many"),
+            ):
+                connection.unary(b"/etcdserverpb.KV/Put", request, 3 * WAIT_MAX_S, ())
+            wait_for(lambda: client.get(b"leased") is None, 20, "the lease has ended")
         with cluster.client() as client:
             client.put(b"then", b"v")
+            assert client.get(b"refused") is None
             found = client.range(m.RangeRequest(b"0", b":", keys_only=True))
             assert [kv.key for kv in found.kvs][: len(keys)] == keys
