@@ -132,6 +132,7 @@ class OneMember:
         self.pending_proposals_count = 0
         self.range_cache = RangeCache()
         self.is_learner = False
+        self.was_out_of_touch = False
         self.is_full = False
         self.log_syncs_count = 0
         self.now_ms = 1_000_000

@@ -208,6 +208,10 @@ class Host(Protocol):
         """The applied index."""
 
     @property
+    def was_out_of_touch(self) -> bool:
+        """Whether this member hung or had no leader lately: what clients did may be old news."""
+
+    @property
     def is_learner(self) -> bool:
         """Whether this member has no vote."""
 

@@ -159,7 +159,7 @@ class Driver:
         self.peers = Peers(self, self.replica, self._store, known_peers, peer_context)
         self._chores = Chores(self)
         self.following = Following(self)
-        self._last_persisted, self._tick_due = 0, 0.0
+        self._last_persisted, self._tick_due, self._out_of_touch_at = 0, 0.0, 0.0
         self.on_first_leader: Callable[[], None] = lambda: None
         self.readiness = Readiness(self)
         self.outbox = Outbox(loop)
@@ -184,6 +184,8 @@ class Driver:
             return
         now, heartbeat_s = self.loop.time(), self.config.heartbeat_ms / 1000
         self.figures.longest_lag_s = max(self.figures.longest_lag_s, now - self._tick_due)
+        if self._is_out_of_touch(now):
+            self._out_of_touch_at = now
         self._tick_due = now + heartbeat_s
         self.loop.call_later(heartbeat_s, self._tick)
         self._inputs.append(Tick(monotonic_ms()))
@@ -527,6 +529,17 @@ class Driver:
     def applied_index(self) -> Index:
         """The applied index."""
         return self.replica.applied_index
+
+    @property
+    def was_out_of_touch(self) -> bool:
+        """See ``api.host.Host``."""
+        now = self.loop.time()
+        is_recent = now < self._out_of_touch_at + self.config.election_ms / 1000
+        return is_recent or self._is_out_of_touch(now)
+
+    def _is_out_of_touch(self, now: float) -> bool:
+        has_hung = now - self._tick_due > self.config.heartbeat_ms / 1000
+        return has_hung or self.leader_id == NO_MEMBER
 
     @property
     def is_learner(self) -> bool:

@@ -11,14 +11,20 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from etcdwire import messages as m
+from etcdwire import messages_lock as ml
+from etcdwire.http import grpc
+from etcdwire.protobuf import encode
 from kvclient import Election, Lock, LockLostError
+from kvclient.connections.connection import request_headers
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
+from tests.kit.wire import Wire
 
 STOPS = 10 if os.environ.get("RAFTKV_LONG") else 2
 HOLDER = """
@@ -183,3 +189,32 @@ def test_command_lines_hold_locks_and_lead(cluster: Cluster, program: str) -> No
         election.proclaim(b"us")
         assert next(election.observe()).value == b"us"
         election.close()
+
+
+def test_a_member_that_hung_does_not_take_the_lock_from_who_left_it(cluster: Cluster) -> None:
+    """The client asks another member, with the same lease, and wins there."""
+    leader, _, hanging = cluster.members
+    path = b"/v3lockpb.Lock/Lock"
+    cluster.lead(leader)
+    assert hanging.process is not None
+    with cluster.client([leader.client_url]) as client, closing(client.dial()) as connection:
+        client.put(b"hung/first", b"")
+        lease_id = client.lease_grant(600).lease_id
+        key, request = b"hung/%x" % lease_id, encode(ml.LockRequest(b"hung", lease_id))
+        with cluster.client([hanging.client_url]) as there:
+            wire = Wire(hanging.client_url)
+            headers = request_headers(b"http", b"x", path, ())
+            wire.session.request(headers, grpc.frame(request), end=True)
+            wire.flush()
+            wait_for(lambda: there.get(key) is not None, 10, "it waits")
+            hanging.process.send_signal(signal.SIGSTOP)
+            try:
+                wire.close()
+                client.delete(b"hung/first")
+                connection.unary(path, request, 10, ())
+                time.sleep(0.5)  # how long it hangs
+            finally:
+                hanging.process.send_signal(signal.SIGCONT)
+            for _ in range(3):  # behind all that it does about the closed connection
+                there.put(b"later", b"")
+        assert client.get(key) is not None

@@ -3,7 +3,7 @@
 A candidate's key is ``name/lease id``; whoever's key was created first below the name holds the
 lock, or leads. Each waits for the deletion of the one before it, so that one release notifies one waiter.
 Everything goes through the handlers of KV and Lease, with the rights of the caller. A caller that
-gives up while it waits loses its place.
+gives up while it waits loses its place, unless it may have won through another member.
 """
 
 from __future__ import annotations
@@ -37,6 +37,8 @@ from raftkv.watch.hub import Delivery, Watcher
 
 SESSION_TTL_S: Final = 60
 """Of the lease that is granted to a caller without one; it is not kept alive."""
+PROMPT_MS: Final = 500
+"""A member that takes longer to give up a place was out of touch meanwhile."""
 _SESSION_EXPIRED: Final = RequestError(Code.UNKNOWN, "mutex: session is expired")
 _NO_LEADER: Final = RequestError(Code.UNKNOWN, "election: no leader")
 _NOT_LEADER: Final = RequestError(Code.UNKNOWN, "election: not leader")
@@ -204,7 +206,7 @@ class _Candidacy:
     def _check_if_waiting(self) -> None:
         """Confirm with the leader first: a member that lags may not know that the place is lost."""
         if self._watchers:
-            self._host.read(_Confirmation(self._confirmed, self.leave))
+            self._host.read(_Confirmation(self._confirmed, self._unconfirmed))
 
     def _confirmed(self) -> None:
         if not self._watchers:
@@ -242,24 +244,40 @@ class _Candidacy:
         return Identity(before.name, auth.revision, rights)
 
     def leave(self, error: ApiError) -> None:
-        """Whose turn it is cannot be confirmed: leave the queue, as etcd does."""
+        """The caller is refused: leave the queue, as etcd does."""
         if self._watchers:
+            self._stop()
             self._give_up()
+            self._call.fail(error)
+
+    def _unconfirmed(self, error: ApiError) -> None:
+        """This member is cut off, so the caller will ask another one."""
+        if self._watchers:
+            self._stop()
+            self._withdraw()
             self._call.fail(error)
 
     def _note_gone(self) -> None:
         self._is_gone = True
         if self._watchers:
-            self._give_up()
+            self._stop()
+            self._withdraw(self._host.now_ms + PROMPT_MS)
 
-    def _withdraw(self) -> None:
-        """The caller left before its wait began: leave the queue while another is still in front.
+    def _withdraw(self, prompt_until_ms: int | None = None) -> None:
+        """Leave the queue while another is still in front.
 
-        This member may have been cut off for long, and the caller have won through another one.
+        This member may have hung or been cut off, and the caller have won through another one. So a
+        place that has become the first is given up only if the caller has left just now.
         """
-        before = _first(self._host, self._prefix, self.revision)
-        own = self._host.machine.kv.numbers(self.key)[1]
-        if before is None or own != self.revision:
+        host = self._host
+        before = _first(host, self._prefix, self.revision)
+        own = host.machine.kv.numbers(self.key)[1]
+        if own != self.revision:
+            return
+        if before is None:
+            is_prompt = prompt_until_ms is not None and host.now_ms <= prompt_until_ms
+            if is_prompt and not host.was_out_of_touch:
+                self._give_up()
             return
         guards = [
             m.Compare(target=m.CompareTarget.CREATE, key=key, create_revision=created)
@@ -269,12 +287,11 @@ class _Candidacy:
             guards, [m.RequestOp(request_delete_range=m.DeleteRangeRequest(self.key))]
         )
         with suppress(ApiError):
-            again = _Step(_Nobody(self._identify()), lambda _: self._withdraw())
-            v3_kv.txn(self._host, again, encode(txn))
+            again = _Step(_Nobody(self._identify()), lambda _: self._withdraw(prompt_until_ms))
+            v3_kv.txn(host, again, encode(txn))
 
     def _give_up(self) -> None:
-        """The caller is gone: leave the queue. Without the right to, the lease will end it."""
-        self._stop()
+        """Leave the queue from any place. Without the right to, the lease will end it."""
         request = encode(m.DeleteRangeRequest(self.key))
         with suppress(ApiError):
             v3_kv.delete_range(self._host, _Nobody(self._identify()), request)

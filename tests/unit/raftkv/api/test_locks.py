@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
-from raftkv.api.v3.lock import Observation
+from raftkv.api.v3.lock import PROMPT_MS, Observation
+from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import Answer, OneMember, Stream
 
 
@@ -72,6 +75,40 @@ def test_who_goes_away_loses_the_place() -> None:
     member.deliver()
     assert holds(next_one, 3)
     assert not member.machine.hub.watchers_count
+
+
+@pytest.mark.parametrize("trouble", ["none", "out of touch", "slow"])
+def test_a_place_that_has_become_the_first_is_given_up_only_at_once(trouble: str) -> None:
+    """Else the caller may hold the lock by now, through another member."""
+    member = with_leases(2)
+    lock(member, 1)
+    gone = lock(member, 2)
+
+    def unlock() -> None:
+        member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
+        member.now_ms += 2 * PROMPT_MS * (trouble == "slow")
+
+    member.before_apply = unlock
+    member.was_out_of_touch = trouble == "out of touch"
+    assert gone.closed is not None
+    gone.closed()
+    member.deliver()
+    assert (member.machine.kv.latest(b"l/2") is None) == (trouble == "none")
+    assert not member.machine.hub.watchers_count
+
+
+def test_a_member_that_is_cut_off_leaves_the_first_place_to_its_caller(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    member = with_leases(2)
+    lock(member, 1)
+    waiting = lock(member, 2)
+    member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
+    with monkeypatch.context() as patch:
+        patch.setattr(member, "read", lambda one: one.rejected(Rejected([], Rejection.NO_LEADER)))
+        member.deliver()
+    assert waiting.error is not None
+    assert member.machine.kv.latest(b"l/2") is not None
 
 
 def test_without_a_lease_one_of_a_minute_is_granted() -> None:
