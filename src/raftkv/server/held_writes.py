@@ -41,9 +41,11 @@ class HeldWrites:
         self._held: deque[tuple[float, bytes, object]] = deque()
         self._bytes = 0
         self._refused: list[object] = []
+        self._of_standby: list[tuple[float, bytes, object]] = []
+        """Never refused: no later one may overtake them, and their sender has few under way."""
 
     def __bool__(self) -> bool:
-        return bool(self._held)
+        return bool(self._held or self._of_standby)
 
     def hold(self, commands: Sequence[bytes], waiters: Sequence[object], now_s: float) -> Writes:
         """Keep or refuse those that have to wait; returns the others."""
@@ -52,6 +54,8 @@ class HeldWrites:
             if command[0] in _NEVER_HELD:
                 passed[0].append(command)
                 passed[1].append(waiter)
+            elif command[0] == CommandKind.STANDBY:
+                self._of_standby.append((now_s, command, waiter))
             elif self._bytes >= HELD_BYTES_MAX:
                 self._refused.append(waiter)
             else:
@@ -61,7 +65,8 @@ class HeldWrites:
 
     def release(self, commands: Sequence[bytes], waiters: Sequence[object]) -> Writes:
         """Return all that waited, and these behind them."""
-        held, self._held, self._bytes = self._held, deque(), 0
+        held = [*self._held, *self._of_standby]
+        self._held, self._of_standby, self._bytes = deque(), [], 0
         return [*(one[1] for one in held), *commands], [*(one[2] for one in held), *waiters]
 
     def take_refused(self, now_s: float) -> list[object]:

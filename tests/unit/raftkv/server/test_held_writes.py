@@ -24,3 +24,11 @@ def test_those_beyond_either_limit_are_refused_and_never_proposed() -> None:
     held.hold([half], [4], WAIT_MAX_S)
     assert held.take_refused(WAIT_MAX_S) == []
     assert held.release([], [])[1] == [2, 4]
+
+
+def test_no_command_of_a_standby_is_left_out() -> None:
+    held, rows = HeldWrites(), bytes((CommandKind.STANDBY,)) + bytes(HELD_BYTES_MAX)
+    assert held.hold([rows, rows], [1, 2], 0) == ([], [])
+    assert held.take_refused(2 * WAIT_MAX_S) == []
+    assert held
+    assert held.release([rows], [3])[1] == [1, 2, 3]
