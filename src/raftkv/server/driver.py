@@ -143,11 +143,10 @@ class Driver:
         self._level = self.replica.membership.level
         self._commands: list[bytes] = []
         self._waiters: list[object] = []
-        self._held = HeldWrites()
         self._reads: list[object] = []
         self._questions: list[LeaseQuestion] = []
         self._inputs: list[Input] = []
-        self._is_scheduled = False
+        self._is_scheduled, self._held = False, HeldWrites()
         self._parked: deque[tuple[float, bytes, Waiter]] = deque()
         self._notify_fd = os.eventfd(0, os.EFD_NONBLOCK)
         self._log = LogThread(

@@ -251,10 +251,9 @@ class _Candidacy:
             self._call.fail(error)
 
     def _unconfirmed(self, error: ApiError) -> None:
-        """This member is cut off, so the caller will ask another one."""
+        """Whose turn it is cannot be confirmed, so the caller may ask another member."""
         if self._watchers:
-            self._stop()
-            self._withdraw()
+            self._note_gone()
             self._call.fail(error)
 
     def _note_gone(self) -> None:

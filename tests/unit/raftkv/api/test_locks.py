@@ -104,6 +104,7 @@ def test_a_member_that_is_cut_off_leaves_the_first_place_to_its_caller(
     lock(member, 1)
     waiting = lock(member, 2)
     member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
+    member.was_out_of_touch = True
     with monkeypatch.context() as patch:
         patch.setattr(member, "read", lambda one: one.rejected(Rejected([], Rejection.NO_LEADER)))
         member.deliver()
