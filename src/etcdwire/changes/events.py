@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from etcdwire.changes.rows import Row
+from etcdwire.changes.rows import CHANGES_MAX, Row
 from etcdwire.protobuf import decode_varint, to_signed
 
 _HEADER: Final = 0x0A
@@ -22,7 +22,8 @@ _KV: Final = 0x12
 def read_rows(body: bytes) -> tuple[list[Row], set[int]] | None:
     """The rows of a ``WatchResponse`` and the leases that they name.
 
-    Nothing if it says anything but events, or says them unusually.
+    Nothing if it says anything but events, or says them unusually; nor for more rows than one revision
+    may have, as their places may not fit into their numbers.
     """
     rows: list[Row] = []
     leases: set[int] = set()
@@ -58,7 +59,7 @@ def read_rows(body: bytes) -> tuple[list[Row], set[int]] | None:
             at = stop
     except (IndexError, ValueError):  # damaged, or of another shape
         return None
-    return (rows, leases) if rows and at == end else None
+    return (rows, leases) if 0 < len(rows) <= CHANGES_MAX and at == end else None
 
 
 def _read_numbers(data: bytes, at: int, stop: int, *, is_deletion: bool) -> tuple[int, int]:

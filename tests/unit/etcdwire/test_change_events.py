@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
-from etcdwire.changes.rows import rows_of
+from etcdwire.changes.rows import CHANGES_MAX, rows_of
 from etcdwire.protobuf import decode, encode
 
 NUMBER = st.integers(1, 1 << 41)
@@ -58,3 +58,8 @@ def test_a_damaged_answer_is_read_as_the_tables_read_it_or_not_at_all(data: st.D
     if found is not None:
         events = decode(m.WatchResponse, bytes(body)).events
         assert [number for number, _ in found[0]] == [number for number, _ in rows_of(events)]
+
+
+def test_no_place_runs_into_the_revision() -> None:
+    deletion = encode(m.WatchResponse(events=[m.Event(1, m.KeyValue(b"k", mod_revision=2))]))
+    assert read_rows(deletion * (CHANGES_MAX + 1)) is None
