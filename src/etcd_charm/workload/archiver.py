@@ -34,10 +34,10 @@ from etcdwire.messages import RangeRequest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
-from kvclient.archive.collector import Collector
+from kvclient.archive.collector import Collector, Look
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, list_spans, write_segment
-from kvclient.archive.following import Following, look_at
+from kvclient.archive.following import Following, look_at_any
 
 END: Final = "end"
 """The last revision that went from here to the bucket."""
@@ -83,6 +83,8 @@ class Archiver:
         """A cluster that has lost archived changes."""
         self._first = 0
         """Since this revision no change is missing."""
+        self._has_last = False
+        """Whether the cluster has retired, and has told all that it will."""
         self._look_s = 0.0
         self._is_broken = False
 
@@ -211,11 +213,7 @@ class Archiver:
         while not self._is_over.is_set():
             try:
                 with Client(self._order.urls, tls=self._tls) as client:
-                    self._following = self._begin(client)
-                    self._has_news.set()
-                    if self._is_over.is_set():  # ``stop`` did not know it yet
-                        return
-                    self._following.run()
+                    self._collect(client)
             except (KvClientError, ArchiveError, NeedsOperator, OSError) as error:
                 self._following = None
                 if isinstance(error, DivergedError):
@@ -224,9 +222,24 @@ class Archiver:
                 self._tell(str(error))
                 self._is_over.wait(PAUSE_S)
 
-    def _begin(self, client: Client) -> Following:
+    def _collect(self, client: Client) -> None:
+        """Take changes until they end. A cluster that has retired is asked for its last ones once."""
+        self._cluster_id, look, retirement = look_at_any(client)
+        if retirement is not None and self._has_last:
+            raise retirement
+        self._has_last = False
+        self._following = self._begin(client, look)
+        self._has_news.set()
+        if self._is_over.is_set():  # ``stop`` did not know it yet
+            return
+        try:
+            self._following.run()
+        except RequestError:
+            self._has_last = retirement is not None
+            raise
+
+    def _begin(self, client: Client, look: Look) -> Following:
         """Go on where the bucket and this machine end. A restored cluster is another one."""
-        self._cluster_id, look = look_at(client)
         folder = self._home / SPOOL / name_history(self._cluster_id)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         drop_partial(folder)

@@ -23,6 +23,7 @@ from etcdwire.hot import encode_key_value
 from kvclient import Client
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import list_spans
+from tests.integration.daemon.test_standby import standby_command
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.unit.etcd_charm.fake_engine import FakeStore
@@ -241,3 +242,17 @@ def test_a_new_key_asks_for_a_snapshot(cluster: Cluster, tmp_path: Path) -> None
         store.places[name] = format_place(read_cluster_id(client), revision, revision)
         with unit.run():
             wait_for(lambda: 'lacks_snapshot": true' in unit.report(), 10, "it asks for one")
+
+
+def test_one_that_starts_after_a_retirement_brings_the_last_changes(tmp_path: Path) -> None:
+    (tmp_path / "unit").mkdir()
+    with Cluster("raftkv", tmp_path) as retiring, retiring.client() as client:
+        unit, cluster_id = Unit(retiring, tmp_path / "unit", FakeStore()), read_cluster_id(client)
+        with unit.run():
+            wait_for(lambda: 'lacks_snapshot": true' in unit.report(), 10, "it has begun")
+            wait_for(has_revision(unit.archive, cluster_id, client.put("k", "1")), 10, "it works")
+        last = client.put("k", "2")
+        assert standby_command(retiring, "retire") == 0
+        with unit.run():
+            wait_for(has_revision(unit.archive, cluster_id, last), 10, "the last one is there")
+            wait_for(lambda: "took over" in unit.report(), 10, "it says why no more comes")
