@@ -13,6 +13,7 @@ from typing import Any, Final
 from etcdwire.errors import Code
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from kvclient import KvClientError, RequestError
+from kvclient.archive.phases import read_part
 from kvclient.archive.times import format_time, read_time
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosis import (
@@ -23,6 +24,7 @@ from raftkvctl.cluster.diagnosis import (
     describe,
     find_problems,
     find_usual_clock,
+    look_at_part,
 )
 from raftkvctl.cluster.reaching import connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -75,7 +77,7 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
     wrong_clocks = compare_clocks(members, now_ms)
     problems = [
         one
-        for one in (*wrong_clocks, *find_problems(members))
+        for one in (*look_at_part(members, now_ms), *wrong_clocks, *find_problems(members))
         if one.ended_ms > first_ms and one.began_ms <= last_ms + WRONG_CLOCK_MS
     ]
     if options.output == "json":
@@ -147,6 +149,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
                         break
                     history.samples += answer.samples
                     after_ms = answer.samples[-1].ended_ms
+                history.part = read_part(one)
         except RequestError as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise

@@ -8,7 +8,9 @@ from itertools import chain
 from typing import Final
 
 from etcdwire.data_classes import changeable, frozen
+from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.samples import MemberSample, PeerSample
+from etcdwire.own_services.standby import StandbyStatusResponse
 
 SLOW_SYNC_US: Final = 50_000
 LONG_SYNC_US: Final = 500_000
@@ -30,6 +32,8 @@ NEW_CONNECTIONS_PER_S: Final = 50
 """Of TLS each costs milliseconds of a core."""
 DELAYED: Final = 100
 WRONG_CLOCK_MS: Final = 5000
+BEHIND_MS: Final = 10_000
+"""A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
 
@@ -56,6 +60,26 @@ CORRUPT: Final = Cause(
     "the data of a member was found damaged (alarm CORRUPT)",
     "see the members' logs for which one it is, and replace it; then end the alarm",
     is_shared=True,
+)
+RETIRED: Final = Cause(
+    0,
+    "this cluster has retired, and takes no writes",
+    "send clients to the cluster that took over; with its URLs in --follow this one becomes its standby",
+)
+NOT_FOLLOWING: Final = Cause(
+    0,
+    "this cluster does not follow the primary",
+    "remove that cause; raftkvctl standby status shows when it follows again",
+)
+FILLING: Final = Cause(
+    0,
+    "this standby is being filled, and serves no reads",
+    "wait for the copy; raftkvctl standby status shows what keeps it from ending",
+)
+BEHIND: Final = Cause(
+    13,
+    "this standby is behind its primary",
+    "wait if it was away; else check the network to the primary, and this cluster's disks",
 )
 CERTIFICATE: Final = Cause(
     1,
@@ -187,6 +211,8 @@ class MemberHistory:
     samples: list[MemberSample] = field(default_factory=list)
     ahead_ms: int | None = None
     """Of the clock of who asks, or behind it if negative; None if it did not tell."""
+    part: StandbyStatusResponse = field(default_factory=StandbyStatusResponse)
+    """Whether its cluster follows another one or has retired, at present: no sample says that."""
 
 
 Found = tuple[Cause, str, str, float]
@@ -225,6 +251,32 @@ def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Proble
         if not any(sample.clock_jump_ms for sample in member.samples):  # else it was right before
             for sample in member.samples:
                 sample.ended_ms -= ahead_ms
+    return found
+
+
+def look_at_part(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
+    """What is wrong now with a standby, and that a cluster has retired."""
+
+    def rank(member: MemberHistory) -> tuple[int, bool, int]:
+        header = member.part.header or ResponseHeader()
+        return header.raft_term, member.part.is_reader, header.revision
+
+    best = max(members, key=rank)  # one that is cut off may not know the latest
+    part, found = best.part, []
+
+    def add(cause: Cause, evidence: str, lasted_ms: int = 0) -> None:
+        found.append(
+            Problem(cause, best.name, part.other, now_ms - lasted_ms, now_ms, evidence, 1)
+        )
+
+    if part.phase == "retired":
+        add(RETIRED, f"{part.other} took over" if part.other else "it names no successor")
+    if part.phase == "copying":
+        add(FILLING, part.error or f"its primary is {part.other}")
+    elif part.error:
+        add(NOT_FOLLOWING, part.error, part.lag_ms)
+    elif part.phase == "following" and part.lag_ms >= BEHIND_MS:
+        add(BEHIND, f"its data is {part.lag_ms / 1000:.0f} s old", part.lag_ms)
     return found
 
 

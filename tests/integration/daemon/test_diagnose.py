@@ -31,6 +31,7 @@ from raftkv.server.samples.recorder import INTERVAL_S
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_slow_disks import syncs_with
+from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.kit.authority import Authority
 from tests.kit.clocks import WrongClock, find_library
 from tests.kit.disks import small_disk
@@ -355,3 +356,26 @@ def test_an_expired_certificate_is_named(tmp_path: Path) -> None:
     finally:
         for member in cluster.members:
             member.kill()
+
+
+def test_a_lost_primary_and_a_retirement_are_told(tmp_path: Path, capsys: Output) -> None:
+    def is_told(cluster: Cluster, text: str) -> bool:
+        return any(text in one["what"] for one in diagnose(cluster.endpoints, capsys, 60))
+
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        standby_of(primary, tmp_path / "standby") as standby,
+        primary.client() as source,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        wait_for(lambda: not is_told(standby, "primary"), 20, "it follows")
+        primary.kill()
+        wait_for(lambda: is_told(standby, "does not follow"), 20, "the loss is told")
+        primary.start_members()
+        wait_for(lambda: not is_told(standby, "primary"), 20, "it follows again")
+        assert standby_command(standby, "promote") == 0
+        capsys.readouterr()
+        assert is_told(primary, "has retired")
+        assert not is_told(standby, "primary")

@@ -4,9 +4,22 @@ from __future__ import annotations
 
 import pytest
 
+from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
+from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkvctl.cluster.diagnosing import DAY_MS, find_span, list_known
-from raftkvctl.cluster.diagnosis import MemberHistory, compare_clocks, describe, find_problems
+from raftkvctl.cluster.diagnosis import (
+    BEHIND,
+    FILLING,
+    NOT_FOLLOWING,
+    RETIRED,
+    Cause,
+    MemberHistory,
+    compare_clocks,
+    describe,
+    find_problems,
+    look_at_part,
+)
 from raftkvctl.options import UsageError
 
 STEP_MS = 5000
@@ -196,3 +209,29 @@ def test_times() -> None:
     for since, at in (("ten", ""), ("1d", ""), ("24h", "yesterday")):
         with pytest.raises(UsageError, match="is no time: write"):
             find_span(since, at, 0)
+
+
+@pytest.mark.parametrize(
+    ("phase", "lag_ms", "error", "causes"),
+    [
+        ("", 0, "", []),
+        ("primary", 0, "", []),
+        ("following", 900, "", []),
+        ("following", 60_000, "", [BEHIND]),
+        ("following", 60_000, "connection refused", [NOT_FOLLOWING]),
+        ("copying", 0, "copying the primary", [FILLING]),
+        ("retired", 0, "", [RETIRED]),
+        ("retired", 0, "the primary is empty", [RETIRED, NOT_FOLLOWING]),
+    ],
+)
+def test_the_present_leader_tells_the_cluster_s_part(
+    phase: str, lag_ms: int, error: str, causes: list[Cause]
+) -> None:
+    members = cluster()
+    former, present = ResponseHeader(raft_term=1), ResponseHeader(raft_term=2)
+    members[0].part = StandbyStatusResponse(former, "following", is_reader=True, error="cut off")
+    members[1].part = StandbyStatusResponse(present, phase)
+    members[2].part = StandbyStatusResponse(
+        present, phase, is_reader=True, lag_ms=lag_ms, error=error
+    )
+    assert [problem.cause for problem in look_at_part(members, 1_000_000)] == causes
