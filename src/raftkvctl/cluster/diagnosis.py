@@ -69,7 +69,7 @@ RETIRED: Final = Cause(
 NOT_FOLLOWING: Final = Cause(
     0,
     "this cluster does not follow the primary",
-    "remove that cause; raftkvctl standby status shows when it follows again",
+    "remove that cause, or wait if it copies; raftkvctl standby status shows when it follows again",
 )
 FILLING: Final = Cause(
     0,
