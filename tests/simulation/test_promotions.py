@@ -205,6 +205,7 @@ class Standby:
         source_id = world.primary.cluster_id
         self.apply(StandbyCommand(StandbyOp.COMPLETE, copied, source_id=source_id, revision=1))
         self.start()
+        self.follow()
 
     def apply(self, command: StandbyCommand) -> None:
         assert isinstance(self.cluster.apply(encode_standby(command)), tuple)
@@ -243,6 +244,7 @@ class Standby:
             rows = list(theirs.history(course.start_revision))
             for command in course.take(self.world.primary.cluster_id, rows):
                 assert isinstance(self.cluster.apply(command), tuple)
+            self.progress.compared_at_s = 0.0
 
     def look(self) -> None:
         """What the lookout's thread does every second."""

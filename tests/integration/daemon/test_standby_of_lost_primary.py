@@ -354,3 +354,41 @@ def test_what_a_copy_replaces_can_be_restored(tmp_path: Path) -> None:
         primary.start_members()
         with primary.client() as restored:
             assert restored.get("life") == b"1"
+
+
+def test_nothing_of_another_history_arrives_before_its_copy(tmp_path: Path) -> None:
+    """The copy is held up, as a large one is. The new history is compacted, has a user and no lease."""
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        emptied_twin(primary, tmp_path / "twin") as twin,
+        Switchboard(primary.endpoints[0]) as address,
+        primary.client() as source,
+        twin.client() as anew,
+    ):
+        source.lease_grant(900, lease_id=5)
+        anew.user_add("stranger", "secret")
+        for _ in range(10):
+            source.put("a", "kept")
+            anew.put("a", "other")
+        anew.compact(5)
+        (tmp_path / "standby").mkdir()
+        flags = ("--follow", address.url)
+        with (
+            Cluster("raftkv", tmp_path / "standby", flags=flags) as standby,
+            standby.client() as client,
+        ):
+            wait_equal(client, source)
+            (standby.directory / "m0/member/spool-copy").mkdir()
+            address.switch(twin.endpoints[0])
+            wait_told(client, "spool-copy")
+            asked = partial(
+                twin.members[0].read_metric, 'grpc_server_started_total{grpc_method="Range"[^}]*}'
+            )
+            before = asked()
+            # Users are asked for every ten seconds, and these reads take longer.
+            wait_for(lambda: asked() > before + 30, 60, "it has looked there")
+            assert (client.user_list(), client.lease_list()) == ((), (5,))
+            wait_equal(client, source)
+            (standby.directory / "m0/member/spool-copy").rmdir()
+            wait_equal(client, anew)
+            assert (client.user_list(), client.lease_list()) == (("stranger",), ())

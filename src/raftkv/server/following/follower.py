@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -41,6 +43,8 @@ from raftkv.snapshot.restore import import_file
 
 PAUSE_S: Final = 0.1
 PAUSE_MAX_S: Final = 5.0
+COMPARE_S: Final = 2.0
+"""A primary repeats the last revision, or refuses, within this time; unless that has no change left."""
 DATA_LOST: Final = (
     "the primary retired for this cluster, which has no data any more: restore a snapshot here, or let "
     "the old data take writes again there: with `raftkvctl standby promote --force`, or for an etcd "
@@ -188,11 +192,16 @@ class Follower(threading.Thread):
         """Replicate changes until they end."""
         proposals = Proposals(self._host, self._break, self._term)
         self._progress.error, self._progress.end_changes = "", backlog.stop
-        for cluster_id, rows in backlog.changes():
-            if self._has_ended():
-                return
-            for command in course.take(cluster_id, rows):
-                proposals.submit(command)
+        self._progress.compared_at_s = time.monotonic() + COMPARE_S
+        try:
+            for cluster_id, rows in backlog.changes():
+                if self._has_ended():
+                    return
+                for command in course.take(cluster_id, rows):
+                    proposals.submit(command)
+                self._progress.compared_at_s = -math.inf
+        finally:
+            self._progress.compared_at_s = math.inf
 
     def _has_ended(self) -> bool:
         return self._is_broken or self._is_over.is_set()

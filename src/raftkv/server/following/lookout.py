@@ -136,11 +136,19 @@ class Lookout(threading.Thread):
         if retirement:
             return
         self._progress.note(asked_at_s, header.revision)
-        if here.is_following:
+        if here.is_following and self._may_bring(is_whole=is_whole):
             if not (is_whole or self._is_etcd) and time.monotonic() >= self._rest_at_s:
                 announce(source.client)  # not within a switch, while nobody takes writes
             with self._progress.turn:
                 self._bring_rest(is_whole=is_whole)
+
+    def _may_bring(self, *, is_whole: bool) -> bool:
+        """Whether the primary's users, leases and compactions belong to the keys that are here.
+
+        One that was restored may have the same ID and more revisions: only who takes its changes can
+        tell. A promotion has asked that one before.
+        """
+        return is_whole or time.monotonic() >= self._progress.compared_at_s
 
     def _ask_primary(self, here: _Here) -> ResponseHeader:
         """The header of a linearizable read, by a member that has all that was here before.
@@ -176,8 +184,9 @@ class Lookout(threading.Thread):
             self._rest_at_s = time.monotonic() + REST_EVERY_S
         if command != StandbyCommand(StandbyOp.ROWS, here.number):
             self._ask_primary(here)  # another cluster may have answered since
-            proposals.submit(encode_standby(command))
-            proposals.finish()
+            if self._may_bring(is_whole=is_whole):
+                proposals.submit(encode_standby(command))
+                proposals.finish()
 
     def _bring_leases(self, here: _Here, asked: Sequence[int], proposals: Proposals) -> None:
         """Replicate how long leases of the primary are granted for, as far as that is not here."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -27,6 +28,8 @@ class Progress:
         """Whether this member has stopped the primary to take over from it."""
         self.end_changes: Callable[[], None] = lambda: None
         """Ends the connection over which changes are taken: the next one compares both histories."""
+        self.compared_at_s = math.inf
+        """From then on the primary counts as one that has the history that is here."""
         self.turn = threading.Lock()
         """Of who brings what no watch tells, from asking until it is replicated: older answers never
         replace newer ones."""
