@@ -83,8 +83,8 @@ class Archiver:
         """A cluster that has lost archived changes."""
         self._first = 0
         """Since this revision no change is missing."""
-        self._has_last = False
-        """Whether the cluster has retired, and has told all that it will."""
+        self._retired_at = 0
+        """The revision of a cluster that has retired, once it has told all that it will."""
         self._look_s = 0.0
         self._is_broken = False
 
@@ -225,9 +225,8 @@ class Archiver:
     def _collect(self, client: Client) -> None:
         """Take changes until they end. A cluster that has retired is asked for its last ones once."""
         self._cluster_id, look, retirement = look_at_any(client)
-        if retirement is not None and self._has_last:
+        if retirement is not None and look.revision == self._retired_at:
             raise retirement
-        self._has_last = False
         self._following = self._begin(client, look)
         self._has_news.set()
         if self._is_over.is_set():  # ``stop`` did not know it yet
@@ -235,7 +234,7 @@ class Archiver:
         try:
             self._following.run()
         except RequestError:
-            self._has_last = retirement is not None
+            self._retired_at = look.revision if retirement is not None else 0
             raise
 
     def _begin(self, client: Client, look: Look) -> Following:
