@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -14,6 +15,7 @@ import pytest
 
 from kvclient import Client, RequestError
 from kvclient.archive.folder import list_spans
+from kvclient.archive.phases import read_part
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
@@ -392,3 +394,39 @@ def test_nothing_of_another_history_arrives_before_its_copy(tmp_path: Path) -> N
             (standby.directory / "m0/member/spool-copy").rmdir()
             wait_equal(client, anew)
             assert (client.user_list(), client.lease_list()) == (("stranger",), ())
+
+
+def test_a_promotion_during_a_download_keeps_no_snapshot(tmp_path: Path) -> None:
+    """Nothing is replaced, and a needless one would take the place of an older one."""
+    is_asked, may_answer = threading.Event(), threading.Event()
+
+    def hold(data: bytes) -> bool:
+        if b"/Snapshot" in data:
+            is_asked.set()
+            may_answer.wait(20)
+        return False
+
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        Switchboard(primary.endpoints[0]) as address,
+        Cluster("raftkv", tmp_path / "standby", flags=("--follow", address.url)) as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        standby.kill()
+        source.compact([source.put("a", "2") for _ in range(5)][-1])
+        primary.kill()  # its feed has what is compacted
+        primary.start_members()
+        address.switch(primary.endpoints[0], hold)
+        standby.start_members()
+        assert is_asked.wait(20)
+        assert standby_command(standby, "promote", "--force") == 0
+        wait_for(lambda: not read_part(client).is_reader, 20, "it reads no more")
+        may_answer.set()
+        member = standby.directory / "m0/member"
+        wait_for(lambda: not (member / "spool-copy").exists(), 20, "the download has ended")
+        assert client.get("a") == b"1"
+        assert not list(member.glob("before-copy-*"))

@@ -236,18 +236,26 @@ class Follower(threading.Thread):
             )
             self._take(course, backlog)
 
+    def _demand_going_on(self, backlog: Backlog) -> None:
+        """After a long step of a copy.
+
+        Raises:
+            NotAppliedError: it is not wanted any more; or see ``Backlog.demand``.
+        """
+        backlog.demand()
+        if self._is_over.is_set():  # it may have taken writes meanwhile, and retired again
+            raise NotAppliedError("this member follows no more")
+
     def _load_copy(self, header: ResponseHeader, backlog: Backlog) -> int:
         """Read a snapshot first: what is here can be read until then. Returns its revision."""
         source, source_id = self._source.pin(header), header.cluster_id
         try:
             with closing(source.client):
                 source.save_snapshot(self._spool)
-            backlog.demand()
+            self._demand_going_on(backlog)
             standing = ask_loop(self._host, self._look)
             keep_former_data(self._host, standing, self._spool.parent, self._spool.stat().st_size)
-            backlog.demand()
-            if self._is_over.is_set():  # it may have taken writes meanwhile, and retired again
-                raise NotAppliedError("this member follows no more")
+            self._demand_going_on(backlog)
             state = self._begin(source_id)
             proposals = Proposals(self._host, term=self._term)
             copy = Copy(state.number, source_id, proposals.submit)
