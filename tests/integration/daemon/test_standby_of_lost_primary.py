@@ -430,3 +430,33 @@ def test_a_promotion_during_a_download_keeps_no_snapshot(tmp_path: Path) -> None
         wait_for(lambda: not (member / "spool-copy").exists(), 20, "the download has ended")
         assert client.get("a") == b"1"
         assert not list(member.glob("before-copy-*"))
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd")])
+@pytest.mark.parametrize(("old_compaction", "new_compaction"), [(0, 0), (4, 6), (6, 4)])
+def test_the_same_last_change_hides_no_other_history(
+    engine: str, old_compaction: int, new_compaction: int, tmp_path: Path
+) -> None:
+    """The primary loses its data while the standby is away, and a script fills it again."""
+    if engine == "etcd" and old_compaction <= new_compaction:
+        pytest.skip("only a hash would tell, for which an etcd is not asked")
+
+    def set_up(client: Client, secret: str, compaction: int) -> None:
+        client.put("secret", secret)
+        for _ in range(9):
+            client.put("heartbeat", "1")
+        if compaction:
+            client.compact(compaction)
+
+    with Cluster(engine, tmp_path) as primary, primary.client() as source:
+        set_up(source, "old", old_compaction)
+        with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
+            wait_equal(client, source)
+            standby.kill()
+            lose_data(primary)
+            primary.start_members()
+            with primary.client() as anew:
+                set_up(anew, "new", new_compaction)
+                standby.start_members()
+                wait_equal(client, anew)
+            assert client.get("secret") == b"new"

@@ -8,12 +8,13 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
-from kvclient import KvClientError
+from kvclient import KvClientError, RequestError
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import (
@@ -25,6 +26,7 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.server.following.backlog import Backlog
 from raftkv.server.following.calls import read_status, takes_writes
+from raftkv.server.following.comparison import Comparison
 from raftkv.server.following.course import (
     Copy,
     Course,
@@ -81,6 +83,10 @@ class Follower(threading.Thread):
         """The only one in which this attempt counts: a later leader has begun another one."""
         self._is_broken = False
         """Whether a command was lost: what follows on it would be refused."""
+        self._is_doubted = True
+        """Whether the primary may have been replaced since all rows were compared, or copied."""
+        self._differences: dict[int, str] = {}
+        """What a comparison has found, by the number of the copy."""
 
     def stop(self) -> None:
         """Let it end soon; from any thread."""
@@ -100,7 +106,7 @@ class Follower(threading.Thread):
         """Follow, and begin again after whatever went wrong."""
         pause_s = PAUSE_S
         while not self._is_over.is_set():
-            before = self._host.machine.kv.revision
+            before, is_refused = self._host.machine.kv.revision, False
             try:
                 self._follow()
             except NewCopyNeeded as error:
@@ -108,9 +114,11 @@ class Follower(threading.Thread):
             except (KvClientError, NotAppliedError, DamagedDatabaseError, OSError) as error:
                 self._note(str(error))
                 self._source.recover(error)
+                is_refused = isinstance(error, RequestError)
             except Exception as error:  # noqa: BLE001 - our bug: the member serves on
                 _LOG.exception("following failed")
                 self._note(f"{type(error).__name__}: {error}")
+            self._is_doubted |= not is_refused  # a login that ends breaks no connection
             if self._host.machine.kv.revision != before:
                 pause_s = PAUSE_S
             self._is_over.wait(pause_s)
@@ -135,10 +143,7 @@ class Follower(threading.Thread):
         spare_leader(source.client)
         header = source.read_header()
         try:
-            course = Course(standing, header, source.has_compacted, self._endpoints)
-            self._note_endpoints(standing.state)
-            with self._read_ahead(header, course.start_revision) as backlog:
-                self._take(course, backlog)
+            self._go_on(standing, header)
         except NewCopyNeeded as found:
             reason = str(found)
         else:
@@ -147,6 +152,35 @@ class Follower(threading.Thread):
         standing, header = ask_loop(self._host, self._look), source.read_header()
         self._demand_source(standing, header)
         self._copy(reason, header)
+
+    def _go_on(self, standing: Standing, header: ResponseHeader) -> None:
+        """Take what follows on the revision that is here; if in doubt, compare all rows meanwhile.
+
+        Raises:
+            NewCopyNeeded: the primary has another history, or has compacted what comes next.
+        """
+        source, number = self._source, standing.state.number
+        if number in self._differences:
+            raise NewCopyNeeded(self._differences[number])
+        course = Course(standing, header, source.has_compacted, self._endpoints)
+        self._note_endpoints(standing.state)
+        done = partial(self._end_doubt, number)
+        comparison = Comparison(self._host, source.pin(header), self._progress, done)
+        with self._read_ahead(header, course.start_revision) as backlog:
+            if self._is_doubted:
+                comparison.start()
+            try:
+                self._take(course, backlog)
+            finally:
+                comparison.stop()
+
+    def _end_doubt(self, number: int, difference: str) -> None:
+        """On the thread that has compared."""
+        self._is_doubted = False
+        if difference:
+            self._differences = {number: difference}
+            self._note(difference)
+            self._break()
 
     def _note_endpoints(self, state: StandbyState) -> None:
         """Replicate where the primary is reached, if that has changed: ``find_loss`` asks for it."""
@@ -230,6 +264,7 @@ class Follower(threading.Thread):
             if revision < header.revision:
                 raise NotAppliedError("the snapshot is of a member that lags")
             _LOG.info("copied the primary up to revision %d", revision)
+            self._is_doubted = False
             standing = ask_loop(self._host, self._look)
             course = Course(
                 standing, self._source.read_header(), self._source.has_compacted, self._endpoints

@@ -1,0 +1,108 @@
+"""Comparison of all rows with the primary's, after a time in which it may have been replaced.
+
+The revision that comes again on a new connection shows most other histories, but not all: a heartbeat,
+or the last step of a script, is the same in both.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+from etcdwire import messages as m
+from etcdwire.errors import ApiError
+from kvclient import KvClientError
+from raftkv.server.following.calls import read_status
+from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
+from raftkv.server.following.source import Source
+from raftkv.server.following.status import Progress
+from raftkv.store.upkeep.hashes import KeyValueHash
+
+PAUSE_S: Final = 0.2
+PAUSE_MAX_S: Final = 60.0
+REST_FACTOR: Final = 10
+"""After an attempt that came to nothing it rests so many times as long as that took."""
+HASH_TIMEOUT_S: Final = 1800.0
+"""The primary reads all its rows."""
+_HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
+_LOG: Final = logging.getLogger("raftkv.following")
+
+
+class Comparison(threading.Thread):
+    """Tries until it knows, or is stopped."""
+
+    def __init__(
+        self, host: LoopHost, source: Source, progress: Progress, done: Callable[[str], None]
+    ) -> None:
+        """``source`` is used by this thread alone. ``done`` gets the difference, empty for none."""
+        super().__init__(name="raftkv-compare", daemon=True)
+        self._host = host
+        self._source = source
+        self._progress = progress
+        self._done = done
+        self._is_over = threading.Event()
+
+    def stop(self) -> None:
+        """Let it end soon; from any thread."""
+        self._is_over.set()
+
+    def run(self) -> None:
+        """Compare, once the last revision has shown no difference."""
+        pause_s, took_s = PAUSE_S, 0.0
+        while not self._is_over.wait(max(pause_s, REST_FACTOR * took_s)):
+            began_s = time.monotonic()
+            if began_s < self._progress.compared_at_s:
+                continue
+            try:
+                difference = self._compare()
+            except (KvClientError, NotAppliedError, OSError) as error:
+                _LOG.debug("comparing with the primary: %s", error)
+                self._source.recover(error)
+                pause_s, took_s = min(2 * pause_s, PAUSE_MAX_S), time.monotonic() - began_s
+                continue
+            if not self._is_over.is_set():
+                self._done(difference)
+            break
+        self._source.client.close()
+
+    def _compare(self) -> str:
+        """What shows that the primary has another history.
+
+        Raises:
+            NotAppliedError: both have not the same compaction at the moment.
+        """
+        source, host = self._source, self._host
+        compacted = max(ask_loop(host, lambda: host.machine.kv.compact_revision), 0)
+        if compacted > 1 and not source.has_compacted(compacted - 1):
+            return f"the primary still has revision {compacted - 1}, which is compacted here"
+        if read_status(source.client) is None:
+            return ""  # an etcd may take no writes while it hashes
+        if source.find_compacted(compacted) > compacted:
+            raise NotAppliedError("a compaction is not here yet")
+        ours = self._hash_here()
+        request = m.HashKVRequest(ours.revision)
+        theirs = source.client.call(_HASH, request, m.HashKVResponse, timeout_s=HASH_TIMEOUT_S)
+        if max(theirs.compact_revision, 0) != max(ours.compact_revision, 0):
+            raise NotAppliedError("a compaction came between")
+        if theirs.hash == ours.value:
+            return ""
+        return f"the primary has another history up to revision {ours.revision}"
+
+    def _hash_here(self) -> KeyValueHash:
+        """``HashKV`` of the present revision, one slice in each turn of the loop."""
+        host = self._host
+        work = ask_loop(host, lambda: KeyValueHash(host.machine.kv, host.machine.kv.revision))
+
+        def step() -> bool | None:
+            try:
+                return work.step() if work.is_of(host.machine.kv) else None
+            except ApiError:
+                return None
+
+        while not (is_done := ask_loop(host, step)):
+            if is_done is None or self._is_over.is_set():
+                raise NotAppliedError("the rows here have changed, or it was stopped")
+        return work
