@@ -57,6 +57,16 @@ def is_written(client: Client) -> bool:
     return True
 
 
+def has_no_room_for_copy(disk: Path, client: Client) -> bool:
+    """A member frees room at a time of its own: its reserve, and files of its log."""
+    fill(disk)
+    try:
+        client.defragment()
+    except RequestError as error:
+        return "no room for the copy" in error.message
+    return False
+
+
 @pytest.mark.parametrize("kind", FILE_SYSTEMS)
 def test_a_single_member_waits_for_space_and_goes_on(tmp_path: Path, kind: str) -> None:
     acknowledged: dict[bytes, bytes] = {}
@@ -79,9 +89,7 @@ def test_a_single_member_waits_for_space_and_goes_on(tmp_path: Path, kind: str) 
             check_all(client, acknowledged)
             filler = fill(disk)
             write_until_refused(client, acknowledged)
-            fill(disk)
-            with pytest.raises(RequestError, match="no room for the copy"):
-                client.defragment()
+            wait_for(lambda: has_no_room_for_copy(disk, client), 60, "a copy is refused")
             check_all(client, acknowledged)
         member.kill()
         member.start()

@@ -127,7 +127,8 @@ def test_writes_wait_while_the_store_takes_no_rows(tmp_path: Path) -> None:
     value, keys = bytes(1 << 20), []
 
     def fill(client: Client) -> None:
-        for number in range(3 * BACKLOG_BYTES // len(value)):
+        """Beside those that count, a batch that is begun waits, and one that is not handed over."""
+        for number in range(8 * BACKLOG_BYTES // len(value)):
             client.put(b"%03d" % number, value)
             keys.append(b"%03d" % number)
 

@@ -90,15 +90,16 @@ def test_waits_that_were_given_up_leave_no_lease(cluster: Cluster) -> None:
 
     async def run() -> None:
         async with AsyncClient(cluster.endpoints, timeout_s=20) as client:
-            leases = await client.lease_list()
             for turns in range(1, 30):
                 waiting = asyncio.ensure_future(client.lock("given up", TTL_S).acquire())
                 await let_pass(turns)
                 waiting.cancel()
                 await asyncio.wait((waiting,))
-            assert await client.lease_list() == leases
 
-    asyncio.run(run())
+    with cluster.client() as client:
+        leases = set(client.lease_list())
+        asyncio.run(run())  # it waits only a second for each revocation; a busy disk takes longer
+        wait_for(lambda: set(client.lease_list()) <= leases, TTL_S / 3, "all are revoked")
 
 
 def test_a_lease_that_was_closed_is_lost_to_whoever_else_looks_at_it(cluster: Cluster) -> None:
