@@ -32,9 +32,8 @@ Tell = Callable[[int, int], None]
 def prepare_index(environment: Environment, tell: Tell = lambda _, __: None) -> None:
     """Have an index where there are too many rows for memory, and none elsewhere.
 
-    One that a member began while it served is left for it to complete: loading the rows takes a
-    fraction of the time. Without room there is none: rows come first. ``tell`` hears how many rows are
-    done, and of how many.
+    One that a member began while it served is left for it to complete. Without room there is none:
+    rows come first. ``tell`` hears how many rows are done, and of how many.
     """
     folder = environment.directory / _FOLDER
     shutil.rmtree(folder, ignore_errors=True)  # of a process that was killed

@@ -212,7 +212,7 @@ def test_a_member_that_hung_does_not_take_the_lock_from_who_left_it(cluster: Clu
                 wire.close()
                 client.delete(b"hung/first")
                 connection.unary(path, request, 10, ())
-                time.sleep(0.5)  # how long it hangs
+                time.sleep(0.5)  # the fault itself: it hangs for longer than a heartbeat
             finally:
                 hanging.process.send_signal(signal.SIGCONT)
             for _ in range(3):  # behind all that it does about the closed connection

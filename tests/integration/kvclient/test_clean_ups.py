@@ -97,9 +97,9 @@ def test_waits_that_were_given_up_leave_no_lease(cluster: Cluster) -> None:
                 await asyncio.wait((waiting,))
 
     with cluster.client() as client:
-        leases = set(client.lease_list())
+        leases = client.lease_list()
         asyncio.run(run())  # it waits only a second for each revocation; a busy disk takes longer
-        wait_for(lambda: set(client.lease_list()) <= leases, TTL_S / 3, "all are revoked")
+        wait_for(lambda: client.lease_list() == leases, TTL_S / 3, "all are revoked")
 
 
 def test_a_lease_that_was_closed_is_lost_to_whoever_else_looks_at_it(cluster: Cluster) -> None:

@@ -321,8 +321,7 @@ class FlushThread(_Worker):
     @property
     def is_overloaded(self) -> bool:
         """Whether so many rows wait that no writes should be proposed now. A full disk refuses them."""
-        waiting_bytes = self._submitted_bytes - self._begun_bytes
-        return waiting_bytes > 2 * BACKLOG_BYTES and not self.is_out_of_space
+        return self._excess > 1 and not self.is_out_of_space
 
     def let_catch_up(self) -> None:
         """Leave the interpreter to this thread for a moment, if too many rows of a large store wait.
