@@ -88,8 +88,8 @@ class StoreFiles:
     def close(self) -> None:
         """Finish what was submitted, and close."""
         self.thread.abandon_twin()
+        self.view.view.close()  # or none of the commits that wait could use a page again
         self.thread.stop()
-        self.view.view.close()
         self._environment.close()
         self._is_closed = True
         if self.thread.failure is None and not self.thread.is_out_of_space:
@@ -163,9 +163,9 @@ class StoreFiles:
         """
         if directory != self._copy:
             self.thread.abandon_twin()
+        self.view.view.close()
         self.thread.stop()
         self.thread.close()
-        self.view.view.close()
         exchange_stores(self.member, directory)
         former = self._environment
         self._environment = Environment(self.directory)

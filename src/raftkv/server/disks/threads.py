@@ -401,7 +401,8 @@ class FlushThread(_Worker):
         indexed: list[RowWrite] = []
         if self._index is not None:
             indexed = self._index.add(rows)
-            indexed += self._index.build(len(rows) * limits.INDEXED_PER_WRITTEN)
+            if not self._is_stopping:
+                indexed += self._index.build(len(rows) * limits.INDEXED_PER_WRITTEN)
             others += self._index.remove(batch.deleted)
         others += [(Table.ROWS, row_id.to_bytes(8, "big"), None) for row_id in batch.deleted]
         if others:

@@ -396,3 +396,17 @@ def test_requests_wait_for_the_index_of_a_large_store(
     thread.stop()
     environment.close()
     os.close(notify)
+
+
+def test_commits_that_wait_at_a_stop_use_each_other_s_pages(tmp_path: Path) -> None:
+    environment = make_store(tmp_path / "store", bytes(400))
+    size_bytes = environment.size_bytes()
+    notify = os.eventfd(0)
+    files = StoreFiles(environment, StoreView(environment.view()), notify, Histogram())
+    for round_ in range(20):
+        again = [(Table.ROWS, n.to_bytes(8, "big"), bytes([round_]) * 400) for n in range(ROWS)]
+        files.submit(FlushBatch(others=[*again], done=lambda: None))
+    files.thread.start()
+    files.close()
+    os.close(notify)
+    assert files.size_bytes() < 10 * size_bytes
