@@ -159,6 +159,7 @@ class _Daemon:
         try:
             loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
         finally:
+            loop.set_exception_handler(lambda *_: None)  # tasks that are cut off have not failed
             loop.close()
             if self._workers is not None:
                 self._workers.wait()
