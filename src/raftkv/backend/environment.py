@@ -42,8 +42,13 @@ RowWrite = tuple[Table, bytes, bytes | None]
 class Environment:
     """An open backend directory."""
 
-    def __init__(self, directory: Path, *, readonly: bool = False) -> None:
+    def __init__(
+        self, directory: Path, *, readonly: bool = False, readahead: bool = False
+    ) -> None:
         """Open or create.
+
+        With ``readahead`` the kernel reads the pages around each one that it lacks. That is many
+        times as fast for reading all rows, and a waste of its cache for reading some.
 
         Raises:
             StorageError: unreadable, in use in an incompatible way, or of a newer format.
@@ -62,7 +67,7 @@ class Environment:
                 max_dbs=len(Table),
                 max_readers=READERS_MAX,
                 metasync=False,
-                readahead=readonly,  # who only reads, reads all: several times as fast from a disk
+                readahead=readahead or readonly,  # who only reads, reads all
                 readonly=readonly,
                 mode=0o600,
             )

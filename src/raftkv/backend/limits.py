@@ -14,7 +14,7 @@ UNWRITTEN_BYTES = 8 << 20
 """Of any snapshot: so much may wait in the kernel's cache, and a sync of the log behind it."""
 ROWS_IN_MEMORY = 5_000_000
 """Of more rows the index is kept in the backend: in memory it takes 1.7 GB,
-and seven seconds at a start. Writes are faster with an index in memory.
+and a quarter of a minute at a start. Writes are faster with an index in memory.
 """
 ROWS_LOADED_MAX = 7_500_000
 """By a start that finds the index in the backend unfinished; of more rows it is made anew."""

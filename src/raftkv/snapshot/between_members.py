@@ -53,7 +53,7 @@ def unpack_file(path: Path, directory: Path) -> None:
         has_rows = file.read(len(MAGIC)) == MAGIC
     if not has_rows:
         import_pages(path, directory)
-    environment = Environment(directory)
+    environment = Environment(directory, readahead=True)
     try:
         if has_rows:
             import_file(path, environment, skip=schema.LOCAL_META)

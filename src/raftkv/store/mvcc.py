@@ -134,7 +134,8 @@ class KeyValueStore:
                 if row_id & 1:
                     index[key] = [main, 0, row_id]
                 else:
-                    index[key] = [*read_origin(row, len(key), main), row_id]
+                    created, version = read_origin(row, len(key), main)
+                    index[key] = [created, version, row_id]  # unpacking would leave spare room
             else:
                 add_change(history, row_id)
             last = main

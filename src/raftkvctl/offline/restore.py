@@ -213,7 +213,7 @@ def _write(
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir(mode=0o700)
     _sync_names(target)
-    environment = Environment(unfinished / "store")
+    environment = Environment(unfinished / "store", readahead=True)
     number = schema.encode_number
     index, term, state = founding_state(members)
     try:

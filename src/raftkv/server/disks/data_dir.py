@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -245,9 +245,10 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         read_anew(member / "store" / "data.mdb")
     read_ahead(member / "store" / "data.mdb")
     wal, contents = Wal.open(wal_dir)
+    kv = _prepare_keys(member / "store", progress)
     environment = Environment(member / "store")
-    prepare_index(environment, partial(progress.tell, "indexing the store"))
     view = StoreView(environment.view())
+    kv.use_view(view)
     stored = view.view.number(schema.META_MEMBER_ID)
     metadata = contents.metadata
     if stored != metadata.member_id:
@@ -255,7 +256,7 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
             f"--data-dir {config.data_dir}: the store belongs to member {stored:x} and the log to "
             f"member {metadata.member_id:x}; nothing was changed",
         )
-    machine, applied, term, state = load_machine(view, progress)
+    machine, applied, term, state = load_machine(view, kv)
     hard_state = contents.hard_state
     boot = Boot(
         member_id=MemberId(metadata.member_id),
@@ -280,6 +281,17 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     )
 
 
+def _prepare_keys(store: Path, progress: StartProgress) -> KeyValueStore:
+    """Do the part of a start that may read all rows; the result needs a new view."""
+    with closing(Environment(store, readahead=True)) as environment:
+        prepare_index(environment, partial(progress.tell, "indexing the store"))
+        with closing(environment.view()) as view:
+            total = view.count(Table.ROWS)
+            return _load_keys(
+                StoreView(view), lambda done: progress.tell("loading the store", done, total)
+            )
+
+
 def mark_diverged(config: Config, index: int) -> None:
     """Note, durably, that a majority has another state: this directory is not used again."""
     member, _ = paths(config)
@@ -297,25 +309,23 @@ def _refuse_diverged(member: Path) -> None:
         )
 
 
-def load_machine(
-    view: StoreView, progress: StartProgress | None = None
-) -> tuple[Machine, Index, Term, bytes]:
-    """(machine, applied index, its term, replica state) of a view."""
-    meta = view.view
-    total = meta.count(Table.ROWS)
-
-    def tell(done: int) -> None:
-        if progress is not None:
-            progress.tell("loading the store", done, total)
-
-    revision = meta.number(schema.META_REVISION)
-    compact_revision = meta.number(schema.META_COMPACT_REVISION)
-    index = read_state(meta)
-    kv: KeyValueStore
+def _load_keys(view: StoreView, tell: Callable[[int], None] = lambda _: None) -> KeyValueStore:
+    """The key space of version 3, with its index where the backend has a complete one."""
+    revision = view.view.number(schema.META_REVISION)
+    compact_revision = view.view.number(schema.META_COMPACT_REVISION)
+    index = read_state(view.view)
     if index is not None and index.is_complete:
-        kv = LargeStore(view, revision, compact_revision, index.live_count, index.forgotten)
-    else:
-        kv = KeyValueStore.load(view, revision, compact_revision, tell)
+        return LargeStore(view, revision, compact_revision, index.live_count, index.forgotten)
+    return KeyValueStore.load(view, revision, compact_revision, tell)
+
+
+def load_machine(
+    view: StoreView, kv: KeyValueStore | None = None
+) -> tuple[Machine, Index, Term, bytes]:
+    """(machine, applied index, its term, replica state) of a view, whose keys may be loaded."""
+    meta = view.view
+    if kv is None:
+        kv = _load_keys(view)
     rows = ((int.from_bytes(key, "big"), row) for key, row in meta.scan(Table.V2))
     tree = TreeV2.load(rows, meta.number(schema.META_V2_INDEX))
     lessor = Lessor.load(meta.scan(Table.LEASES))
