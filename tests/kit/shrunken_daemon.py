@@ -1,6 +1,7 @@
 """``raftkvd`` with other limits than usual: ``python -m tests.kit.shrunken_daemon FLAG...``.
 
-SHRUNKEN_LIMITS is a seed from which all are drawn; ROWS_IN_MEMORY is that limit alone.
+SHRUNKEN_LIMITS is a seed from which all are drawn; ROWS_IN_MEMORY and BACKLOG_BYTES are those limits
+alone.
 """
 
 from __future__ import annotations
@@ -30,4 +31,7 @@ if __name__ == "__main__":
     if "ROWS_IN_MEMORY" in os.environ and find_spec("raftkv.backend.limits"):  # not in a release
         limits = import_module("raftkv.backend.limits")
         limits.ROWS_IN_MEMORY = int(os.environ["ROWS_IN_MEMORY"])
+    if "BACKLOG_BYTES" in os.environ:
+        threads = import_module("raftkv.server.disks.threads")
+        threads.BACKLOG_BYTES = int(os.environ["BACKLOG_BYTES"])
     sys.exit(run(sys.argv[1:]))

@@ -50,7 +50,7 @@ from raftkv.replica.inputs import (
 )
 from raftkv.replica.leases import LeaseAsks, LeaseQuestion
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.replica.state.standby import StandbyState, find_write_refusal
+from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
 from raftkv.replica.step import Replica
 from raftkv.replica.views import FollowerProgress
 from raftkv.server.answers import (
@@ -286,7 +286,9 @@ class Driver:
         elif self._held:
             self._commands, self._waiters = self._held.release(self._commands, self._waiters)
         if self._commands:
-            inputs.append(Propose(self._commands, self._waiters))
+            # A standby's must not be passed on to a leader of whom these inputs bring the news.
+            at = len(inputs) if self.standby.phase == Phase.PRIMARY else 0
+            inputs.insert(at, Propose(self._commands, self._waiters))
             self._commands, self._waiters = [], []
         if self._reads:
             inputs.append(Read(self._reads))
@@ -420,6 +422,7 @@ class Driver:
     def _note_leader(self) -> None:
         leader = self.replica.leader_id
         _LOG.info("raft term %d, leader %x", self.replica.term, leader)
+        notify_rejected(Rejected(self._held.end_term(), Rejection.LEADER_CHANGED))
         if leader != NO_MEMBER:
             self.tell_time()
             self.figures.leader_changes += 1

@@ -42,7 +42,7 @@ class HeldWrites:
         self._bytes = 0
         self._refused: list[object] = []
         self._of_standby: list[tuple[float, bytes, object]] = []
-        """Never refused: no later one may overtake them, and their sender has few under way."""
+        """They wait until the term ends: no later one may overtake them, and their sender has few."""
 
     def __bool__(self) -> bool:
         return bool(self._held or self._of_standby)
@@ -68,6 +68,11 @@ class HeldWrites:
         held = [*self._held, *self._of_standby]
         self._held, self._of_standby, self._bytes = deque(), [], 0
         return [*(one[1] for one in held), *commands], [*(one[2] for one in held), *waiters]
+
+    def end_term(self) -> list[object]:
+        """Return the waiters of a standby's commands: none may come behind those of the next leader."""
+        ended, self._of_standby = self._of_standby, []
+        return [waiter for _, _, waiter in ended]
 
     def take_refused(self, now_s: float) -> list[object]:
         """Return the waiters of those that found no room, or have waited too long."""

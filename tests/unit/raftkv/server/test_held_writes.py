@@ -32,3 +32,10 @@ def test_no_command_of_a_standby_is_left_out() -> None:
     assert held.take_refused(2 * WAIT_MAX_S) == []
     assert held
     assert held.release([rows], [3])[1] == [1, 2, 3]
+
+
+def test_only_commands_of_a_standby_end_with_the_term() -> None:
+    held = HeldWrites()
+    held.hold([bytes((CommandKind.STANDBY,)), PUT], [1, 2], 0)
+    assert held.end_term() == [1]
+    assert held.release([], []) == ([PUT], [2])
