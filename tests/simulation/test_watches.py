@@ -24,17 +24,19 @@ from raftkv.api.access import Caller
 from raftkv.api.v3.watch import Answers, WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.store.interfaces import NoRows
-from raftkv.store.mvcc import KeyValueStore
+from raftkv.store.mvcc import REVISION_END, KeyValueStore
 from raftkv.store.txn import in_range
 from raftkv.watch import cohort, limits
 from raftkv.watch.hub import Delivery, Watcher, WatchHub
-from tests.kit.one_member import OneMember
+from tests.kit.one_member import OneMember, Stream
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.slow_stream import SlowStream
 
 SEEDS = 40 if os.environ.get("RAFTKV_LONG") else 15
 STEPS = 1500
 MUTANT_SEEDS = 20
+NEVER = (REVISION_END, 2 * REVISION_END, (1 << 63) - 1)
+"""Revisions for which there are no row ids."""
 
 
 @dataclass(frozen=True)
@@ -144,6 +146,8 @@ class World:
         kv = self.host.machine.kv
         oldest = max(kv.compact_revision, 2)
         first = chance.choice([0, oldest, max(kv.revision - 20, oldest), kv.revision + ahead])
+        if chance.random() < 0.1:
+            first = chance.choice(NEVER)
         # With 0 the server chooses, which begins there, too.
         free = sorted(client.asked.keys() - client.open - {0})
         watch_id = chance.choice([len(client.asked), *free[:1]])
@@ -271,6 +275,7 @@ class _View(NoRows):
         return self._rows.get(row_id)
 
     def scan_rows(self, first: int, end: int):  # type: ignore[no-untyped-def]
+        first.to_bytes(8, "big")  # fails where the backend's view does
         span = slice(bisect_left(self._ids, first), bisect_left(self._ids, end))
         return ((i, self._rows[i]) for i in self._ids[span] if i in self._rows)
 
@@ -294,6 +299,19 @@ def test_no_watch_misses_or_repeats_anything(first: int) -> None:
         World(seed).run()
     with shrunken_limits(random.Random(first)):
         World(first).run(STEPS // 5)
+
+
+def test_a_stream_that_fails_to_catch_up_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else its watches would be silent for ever."""
+    world = World(0)
+    world.change()
+    stream = Stream()
+    watch = WatchStream(world.host, stream, Caller())  # type: ignore[arg-type]
+    watch.receive(encode(m.WatchRequest(m.WatchCreateRequest(b"a", start_revision=1))))
+    monkeypatch.setattr(cohort.Cohort, "read_slice", lambda *_: 1 // 0)
+    with pytest.raises(ZeroDivisionError):
+        world.loop()
+    assert stream.error is not None
 
 
 def test_an_event_lost_at_the_hand_over_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

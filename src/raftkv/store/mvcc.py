@@ -559,6 +559,8 @@ class KeyValueStore:
         They are read one by one: a row may be a megabyte, so how many are enough is for the caller
         to see.
         """
+        if first >= ROW_END:  # clients name revisions that no row can have
+            return
         seen = first
         for row_id, row in self._view.scan_rows(first, 1 << 63):
             yield row_id, row

@@ -42,6 +42,9 @@ from raftkv.watch.hub import Delivery, Interest, Watcher
 CATCH_UP_RETRY_S: Final = 0.02
 WATCHES_PER_STREAM_MAX: Final = 100_000
 _PERHAPS_OUTDATED: Final = [error.go_text for error in PERHAPS_OUTDATED]
+_FAILED: Final = ApiError(
+    Code.INTERNAL, "raftkv: a watch failed to catch up: see the member's log"
+)
 _ONE: Final = [0]
 """The only watch of a stream."""
 _Place = tuple[Interest, int]
@@ -402,15 +405,21 @@ class WatchStream:
         if self._stream.pending_bytes() > limits.WATCH_PENDING_BYTES // 2:
             delay_s = CATCH_UP_RETRY_S
         else:
-            cohort = next(iter(self._cohorts.values()))
-            machine = self._host.machine
-            if not cohort.is_read and not cohort.read_slice(machine.kv, machine.hub):
-                self._end_compacted(cohort)
-            elif cohort.is_read:
-                self._release(cohort)
+            try:
+                self._advance(next(iter(self._cohorts.values())))
+            except Exception:  # our bug: the client begins anew, or it would wait for ever
+                self._stream.finish(_FAILED)
+                raise
         if self._cohorts:
             self._scheduled = True
             self._host.call_later(delay_s, self._catch_up)
+
+    def _advance(self, cohort: Cohort) -> None:
+        machine = self._host.machine
+        if not cohort.is_read and not cohort.read_slice(machine.kv, machine.hub):
+            self._end_compacted(cohort)
+        elif cohort.is_read:
+            self._release(cohort)
 
     def _release(self, cohort: Cohort) -> None:
         """Send a cohort what it missed; its watches go their ways then."""
