@@ -91,10 +91,13 @@ def test_waits_that_were_given_up_leave_no_lease(cluster: Cluster) -> None:
     async def run() -> None:
         async with AsyncClient(cluster.endpoints, timeout_s=20) as client:
             for turns in range(1, 30):
-                waiting = asyncio.ensure_future(client.lock("given up", TTL_S).acquire())
+                lock = client.lock("given up", TTL_S)
+                waiting = asyncio.ensure_future(lock.acquire())
                 await let_pass(turns)
                 waiting.cancel()
                 await asyncio.wait((waiting,))
+                if not waiting.cancelled():  # on a busy machine it has won within so few turns
+                    await lock.release()
 
     with cluster.client() as client:
         leases = client.lease_list()
