@@ -131,6 +131,10 @@ class Side:
         keys = [[repr(e.key), repr(e.value), e.revision - self._base, e.lease] for e in rows]
         return [keys, *(call.state for call in self.calls)]
 
+    def _has_waited(self, step: Step, created: int) -> bool:
+        request = m.RangeRequest(step.name + b"/", step.name + b"0", revision=created)
+        return self.client.range(request).count > 1
+
     def do(self, step: Step) -> None:
         """Take one step, which may leave a call that waits."""
         client, key, lease = self.client, step.key, step.lease
@@ -152,6 +156,14 @@ class Side:
             "leader": (_ELECTION + b"Leader", ml.LeaderRequest(step.name), ml.LeaderResponse),
             "observe": (_ELECTION + b"Observe", ml.LeaderRequest(step.name), ml.LeaderResponse),
         }  # fmt: skip
+        is_same = step.way == "lock" or (entry is not None and entry.value == step.value)
+        if (
+            step.way in ("lock", "campaign")
+            and entry
+            and is_same
+            and self._has_waited(step, created)
+        ):
+            return  # here such a call writes its key when it wins
         if step.way in calls:
             self.calls.append(Asked(self, *calls[step.way]))
         elif step.way == "write" and entry is not None:

@@ -4,6 +4,10 @@ A candidate's key is ``name/lease id``; whoever's key was created first below th
 lock, or leads. Each waits for the deletion of the one before it, so that one release notifies one waiter.
 Everything goes through the handlers of KV and Lease, with the rights of the caller. A caller that
 gives up while it waits loses its place, unless it may have won through another member.
+
+The deletion of a place that has become the first may reach the log at any later time, and its caller
+may have asked again by then. So it names the last write of the key, and a call that finds such a key
+writes it before it wins.
 """
 
 from __future__ import annotations
@@ -79,12 +83,17 @@ class _Step:
         self._outer.fail(error)
 
 
-def _first(host: Host, prefix: bytes, before: int = 0) -> m.KeyValue | None:
-    """The oldest key below a prefix; with ``before`` the youngest older than that revision."""
+def _first(host: Host, prefix: bytes, before: int = 0, revision: int = 0) -> m.KeyValue | None:
+    """The oldest key below a prefix; with ``before`` the youngest older than that revision.
+
+    Raises:
+        RequestError: the ``revision`` at which to look is compacted.
+    """
     request = m.RangeRequest(
         prefix,
         prefix_end(prefix),
         limit=1,
+        revision=revision,
         sort_order=m.SortOrder.DESCEND if before else m.SortOrder.ASCEND,
         sort_target=m.SortTarget.CREATE,
         max_create_revision=before - 1 if before else 0,
@@ -113,6 +122,8 @@ class _Candidacy:
         self._won = won
         self._watchers: list[Watcher] = []
         self._is_gone = False
+        self._written_at = 0
+        """The revision at which this call wrote the key; 0 if it only found it."""
         self.lease = lease
         self.seen_at = 0
         """The revision at which the place was taken, or the last wait ended: what is answered."""
@@ -147,6 +158,7 @@ class _Candidacy:
         self.revision = answer.header.revision if answer.header is not None else 0
         self.seen_at = self.revision
         if answer.succeeded:
+            self._written_at = self.revision
             self._check()
             return
         found = answer.responses[0].response_range
@@ -155,16 +167,41 @@ class _Candidacy:
         if self._value is None or found.kvs[0].value == self._value:
             self._check()
         else:
-            self._proclaim(self._value)
+            self._write(m.PutRequest(self.key, self._value, self.lease), self._check)
 
-    def _proclaim(self, value: bytes) -> None:
-        """Have another value than before, unless the place was given up meanwhile."""
+    def _write(self, put: m.PutRequest, otherwise: Callable[[], None]) -> None:
+        """Write the key again and go on, unless the place was given up meanwhile."""
+
+        def written(body: bytes) -> None:
+            answer = decode(m.TxnResponse, body)
+            if answer.succeeded and answer.header is not None:
+                self._written_at = answer.header.revision
+                self._check()
+            else:
+                otherwise()
+
         guard = m.Compare(
             target=m.CompareTarget.CREATE, key=self.key, create_revision=self.revision
         )
-        put = m.RequestOp(request_put=m.PutRequest(self.key, value, self.lease))
-        txn = m.TxnRequest([guard], [put])
-        v3_kv.txn(self._host, _Step(self._call, lambda _: self._check()), encode(txn))
+        txn = m.TxnRequest([guard], [m.RequestOp(request_put=put)])
+        v3_kv.txn(self._host, _Step(self._call, written), encode(txn))
+
+    def _win(self) -> None:
+        """Be the first, once no former call with this lease can delete the key."""
+        if self._written_at or not self._has_waited():
+            self._won(self)
+            return
+        try:
+            self._write(m.PutRequest(self.key, ignore_value=True, ignore_lease=True), self._enter)
+        except ApiError as error:
+            self._call.fail(error)
+
+    def _has_waited(self) -> bool:
+        """Whether another was in front when the key was made, or that is not known any more."""
+        try:
+            return _first(self._host, self._prefix, self.revision, self.revision) is not None
+        except RequestError:
+            return True
 
     def _check(self) -> None:
         """Won, lost, or to be looked at again when the one before is gone."""
@@ -176,7 +213,7 @@ class _Candidacy:
             return
         before = _first(host, self._prefix, self.revision)
         if before is None:
-            self._won(self)
+            self._win()
             return
         self._call.on_close(self._note_gone)
         if self._is_gone:
@@ -247,7 +284,7 @@ class _Candidacy:
         """The caller is refused: leave the queue, as etcd does."""
         if self._watchers:
             self._stop()
-            self._give_up()
+            self._delete([], lambda: None)
             self._call.fail(error)
 
     def _unconfirmed(self, error: ApiError) -> None:
@@ -275,25 +312,24 @@ class _Candidacy:
             return
         if before is None:
             is_prompt = prompt_until_ms is not None and host.now_ms <= prompt_until_ms
-            if is_prompt and not host.was_out_of_touch:
-                self._give_up()
+            if is_prompt and self._written_at and not host.was_out_of_touch:
+                unchanged = m.Compare(
+                    target=m.CompareTarget.MOD, key=self.key, mod_revision=self._written_at
+                )
+                self._delete([unchanged], lambda: None)
             return
         guards = [
             m.Compare(target=m.CompareTarget.CREATE, key=key, create_revision=created)
             for key, created in ((before.key, before.create_revision), (self.key, own))
         ]
-        txn = m.TxnRequest(
-            guards, [m.RequestOp(request_delete_range=m.DeleteRangeRequest(self.key))]
-        )
-        with suppress(ApiError):
-            again = _Step(_Nobody(self._identify()), lambda _: self._withdraw(prompt_until_ms))
-            v3_kv.txn(host, again, encode(txn))
+        self._delete(guards, lambda: self._withdraw(prompt_until_ms))
 
-    def _give_up(self) -> None:
-        """Leave the queue from any place. Without the right to, the lease will end it."""
-        request = encode(m.DeleteRangeRequest(self.key))
+    def _delete(self, guards: list[m.Compare], then: Callable[[], None]) -> None:
+        """Leave the queue if the guards hold. Without the right to, the lease will end it."""
+        delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(self.key))
         with suppress(ApiError):
-            v3_kv.delete_range(self._host, _Nobody(self._identify()), request)
+            step = _Step(_Nobody(self._identify()), lambda _: then())
+            v3_kv.txn(self._host, step, encode(m.TxnRequest(guards, [delete])))
 
 
 class _Confirmation:

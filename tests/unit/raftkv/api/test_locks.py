@@ -8,6 +8,7 @@ from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
+from raftkv.api.host import Waiter
 from raftkv.api.v3.lock import PROMPT_MS, Observation
 from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import Answer, OneMember, Stream
@@ -110,6 +111,48 @@ def test_a_member_that_is_cut_off_leaves_the_first_place_to_its_caller(
         member.deliver()
     assert waiting.error is not None
     assert member.machine.kv.latest(b"l/2") is not None
+
+
+@pytest.mark.parametrize("method", ["Lock", "Campaign"])
+@pytest.mark.parametrize("steps_before", [0, 1, 2])
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_who_asks_again_keeps_the_lock_however_late_the_first_call_is_given_up(
+    method: str, steps_before: int, monkeypatch: pytest.MonkeyPatch, *, is_compacted: bool
+) -> None:
+    """The deletion comes after so many commands of the second call, or after its answer."""
+    member = with_leases(3)
+    request = ml.LockRequest(b"l", 2) if method == "Lock" else ml.CampaignRequest(b"l", 2, b"v")
+    lock(member, 1)
+    gone, third = member.call(method, request), lock(member, 3)
+    member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
+    if is_compacted:
+        member.must(
+            "Compact", m.CompactionRequest(member.machine.kv.revision), m.CompactionResponse
+        )
+    commands: list[tuple[bytes, Waiter]] = []
+    monkeypatch.setattr(member, "propose", lambda *one: commands.append(one))
+    assert gone.closed is not None
+    gone.closed()
+    deletion, _ = commands.pop()
+    again = member.call(method, request)
+    for step in range(5):
+        if step == steps_before:
+            member.apply(deletion)
+        if commands:
+            command, waiter = commands.pop(0)
+            waiter.applied(member.apply(command))
+    member.deliver()
+    assert again.error is None
+    assert (again.body is not None) != holds(third, 3)
+    assert member.machine.kv.latest(b"l/2") is not None
+
+
+def test_a_lock_that_was_won_at_once_is_taken_again_without_a_write() -> None:
+    member = with_leases(1)
+    lock(member, 1)
+    revision = member.machine.kv.revision
+    assert holds(lock(member, 1), 1)
+    assert member.machine.kv.revision == revision
 
 
 def test_without_a_lease_one_of_a_minute_is_granted() -> None:
