@@ -18,12 +18,12 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.errors import LEASE_EXISTS, LEASE_NOT_FOUND
+from etcdwire.own_services import standby
 from raftkv.lease import limits
 
 TTL_MAX_S: Final = 9_000_000_000
 """etcd's limit."""
-UNKNOWN_TTL_S: Final = 60
-"""Of a lease that a standby has seen on a key, until its primary has said more."""
+UNKNOWN_TTL_S: Final = standby.UNKNOWN_TTL_S
 _FORMAT: Final = 1
 _ROW: Final = struct.Struct(">BqqB")
 
