@@ -225,6 +225,13 @@ class FlushBatch:
     done: Callable[[], None] | None = None
     """Called on the loop once the transaction is durable."""
 
+    def count_bytes(self) -> int:
+        """About how much memory it keeps in use."""
+        sizes = [len(row) for _, row in self.rows]
+        sizes += [len(row or b"") for _, _, row in self.others]
+        sizes += [len(event.node.value or "") for event in self.events]
+        return sum(sizes) + len(sizes) * ROW_OVERHEAD_BYTES
+
 
 class FlushThread(_Worker):
     """The one writer of the backend, and of its copy while it is defragmented."""
@@ -308,7 +315,7 @@ class FlushThread(_Worker):
 
     def submit(self, batch: FlushBatch) -> None:
         """Write these rows."""
-        self._submitted_bytes += sum([len(row) + ROW_OVERHEAD_BYTES for _, row in batch.rows])
+        self._submitted_bytes += batch.count_bytes()
         batch.submitted_bytes = self._submitted_bytes
         self._queue.append(batch)
         self.wake()

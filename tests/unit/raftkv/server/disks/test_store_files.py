@@ -410,3 +410,24 @@ def test_commits_that_wait_at_a_stop_use_each_other_s_pages(tmp_path: Path) -> N
     files.close()
     os.close(notify)
     assert files.size_bytes() < 10 * size_bytes
+
+
+@pytest.mark.parametrize("part", ["rows", "others", "events"])
+def test_all_that_waits_for_the_disk_counts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, part: str
+) -> None:
+    monkeypatch.setattr(threads, "BACKLOG_BYTES", 10_000)
+    value = "v" * 12_000
+    waiting = {
+        "rows": (bytes(8), value.encode()),
+        "others": (Table.V2, bytes(8), value.encode()),
+        "events": TreeV2().set("/k", value, 0, 0, is_dir=False),
+    }
+    environment = Environment(tmp_path / "store")
+    thread = threads.FlushThread(environment, -1, Histogram())
+    thread.submit(FlushBatch(**{part: [waiting[part]]}))
+    assert not thread.is_overloaded
+    thread.submit(FlushBatch(**{part: [waiting[part]]}))
+    assert thread.is_overloaded
+    thread.close()
+    environment.close()
