@@ -23,7 +23,7 @@ from typing import Final
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order
-from etcd_charm.workload.archives.store import ArchiveStore, Base, name_history
+from etcd_charm.workload.archives.store import ArchiveStore, Base, continue_base, name_history
 from etcd_charm.workload.backups.object_store import ObjectStore
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.machine import charm_metrics, host
@@ -33,7 +33,7 @@ from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.messages import RangeRequest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
-from kvclient.archive.chain import find_chain, find_end
+from kvclient.archive.chain import find_end
 from kvclient.archive.collector import Collector, Look
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, list_spans, write_segment
@@ -177,11 +177,8 @@ class Archiver:
             return
         self._store.drop_outdated(self._cluster_id, self._order.kept)
         segments = self._store.list_segments(self._cluster_id)
-        continued = [
-            base
-            for base in self._list_bases()
-            if max(base.revision, find_end(find_chain(segments, base.revision))) >= self._first - 1
-        ]
+        found = (continue_base(base, segments) for base in self._list_bases())
+        continued = [one for one in found if one.last_revision >= self._first - 1]
         has_one = bool(continued) and self._store.has_key(continued[0])
         self._write(replace(self._report, lacks_snapshot=not has_one))
         self._look_s = now_s + (CARE_S if has_one else LACKING_S)

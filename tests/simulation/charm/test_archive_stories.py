@@ -78,8 +78,8 @@ class Story:
         assert [*own, *changes] == whole
         if own and found.chain[0].first <= found.base.revision and not self.has_changed_key:
             made = self.seconds[own[-1]]
-            assert self.archive.has_changes_of(found.base, made)
-            assert not self.archive.has_changes_of(found.base, made + 1)
+            assert self.archive.has_changes_of(found, made)
+            assert not self.archive.has_changes_of(found, made + 1)
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -91,5 +91,5 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
         story.second += 1
         step()
     for number, found in enumerate(story.archive.list_restorable()):
-        if story.archive.has_key(found.base):
+        if story.archive.has_key(found):
             story.check(found, tmp_path / str(number))

@@ -123,14 +123,14 @@ def test_segments_are_encrypted_like_snapshots(store, tmp_path):
     archive.put("1", name_segment(31, 40), data)
     (name,) = (name for name in store.objects if name.endswith(".enc"))
     assert make_segment(31, 40)[:20] not in store.objects[name]
-    assert archive.read_header("1", Span(31, 40)).last == 40
+    assert archive.read_end(archive.list_restorable()[0]).last == 40
     target = tmp_path / "fetched"
     target.mkdir()
     archive.fetch(archive.list_restorable()[0], target, second=NOON + 35)
     assert (target / name_segment(31, 40)).read_bytes() == data
     for key, reason in (("", "set the option snapshot-key"), (KEY + "x", "another key")):
         with pytest.raises(NeedsOperator, match=reason):
-            ArchiveStore(store, "app", key).read_header("1", Span(31, 40))
+            ArchiveStore(store, "app", key).read_end(archive.list_restorable()[0])
 
 
 def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, tmp_path):
@@ -141,10 +141,20 @@ def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, t
     store.objects[name] = b"".join(encryption.encrypt([b"data"], KEY + "x", bytes(16)))
     store.places[name] = format_place(1, 40, 40)
     found = present.list_restorable()
-    assert [present.has_key(one.base) for one in found] == [True, False, False]
-    assert not former.has_key(found[0].base)
+    assert [present.has_key(one) for one in found] == [True, False, False]
+    assert not former.has_key(found[0])
     present.fetch(found[0], tmp_path)
     assert list_spans(tmp_path) == [Span(41, 50)]
+
+
+def test_questions_about_what_was_listed_list_nothing_again(store, monkeypatch):
+    """A folder has thousands of segments, and there is a question for each snapshot."""
+    archive = ArchiveStore(store, "app")
+    found = archive.list_restorable()[0]
+    monkeypatch.setattr(store, "list_names", pytest.fail)
+    assert archive.has_key(found)
+    assert archive.has_changes_of(found, NOON + 22)
+    assert archive.read_end(found).last == 30
 
 
 def test_many_segments_become_one_and_then_go(store, tmp_path):

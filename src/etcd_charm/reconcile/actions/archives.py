@@ -83,10 +83,10 @@ class Past:
 
 def _describe(archive: "ArchiveStore", found: "list[Restorable]") -> str:
     """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
-    one = next((one for one in found if archive.has_key(one.base)), None)
+    one = next((one for one in found if archive.has_key(one)), None)
     if one is None:
         return f"not with this snapshot-key: from {found[0].base.made_at} on"
-    end = archive.read_header(one.base.history, one.chain[-1])
+    end = archive.read_end(one)
     how = f", from before a rebuild: revision= needs id={one.base.snapshot_id}"
     return (
         f"{one.base.made_at} (revision {one.base.last_revision}) to "
@@ -117,7 +117,7 @@ def _choose(
             is_right = one.base.last_revision <= revision and not one.base.is_set_aside
         else:
             is_right = one.base.made_at <= format_time(second)
-        if is_right and not (second and archive.has_changes_of(one.base, second)):
+        if is_right and not (second and archive.has_changes_of(one, second)):
             return one
     raise ActionRefused(
         "no snapshot in the bucket is from before that and continued by archived changes: see the "

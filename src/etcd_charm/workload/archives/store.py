@@ -9,7 +9,7 @@ then set aside under the time, and with it the snapshots from before: later chan
 """
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -91,11 +91,18 @@ class Restorable:
 
     base: Base
     chain: tuple[Span, ...]
+    segments: Mapping[Span, str]
+    """The names in its folder, as they were listed. One that is joined stays until the next join."""
 
     @property
     def last_revision(self) -> int:
         """The end."""
         return self.chain[-1].last if self.chain else self.base.revision
+
+
+def continue_base(base: Base, segments: Mapping[Span, str]) -> Restorable:
+    """Return a snapshot with those segments of its folder that continue it."""
+    return Restorable(base, tuple(find_chain(segments, base.revision)), segments)
 
 
 def _read_base(entry: SnapshotEntry, place: str, ends: Iterable[tuple[int, str]]) -> Base | None:
@@ -197,20 +204,16 @@ class ArchiveStore:
         """
         bases = self.list_bases(max(kept, LOOKED_AT), snapshot_id)
         segments = {name: self._list_history(name) for name in {base.history for base in bases}}
-        found = [
-            Restorable(base, tuple(find_chain(segments[base.history], base.revision)))
-            for base in bases
-        ]
+        found = [continue_base(base, segments[base.history]) for base in bases]
         return [one for one in found if one.last_revision > one.base.revision]
 
-    def has_changes_of(self, base: Base, second: int) -> bool:
+    def has_changes_of(self, found: Restorable, second: int) -> bool:
         """Whether the archive shows that a snapshot may have changes of a second, or later ones.
 
         The snapshot's own time does not tell: it is in whole seconds, and by the bucket's clock.
         """
-        last = base.last_revision
-        segments = self._list_history(base.history)
-        for span, name in segments.items():
+        last = found.base.last_revision
+        for span, name in found.segments.items():
             if not span.first <= last <= span.last:
                 continue
             with suppress(NeedsOperator, SegmentError):  # joined meanwhile, or of a former key
@@ -220,11 +223,10 @@ class ArchiveStore:
                 return own.second >= second and not own.is_late
         return False
 
-    def has_key(self, base: Base) -> bool:
+    def has_key(self, found: Restorable) -> bool:
         """Whether the key opens a snapshot, and the first and the last encrypted changes after it."""
-        segments = self._list_history(base.history)
-        chain = find_chain(segments, base.revision)
-        later = [segments[span] for span in chain if span.last > base.revision]
+        base = found.base
+        later = [found.segments[span] for span in found.chain if span.last > base.revision]
         closed = [name for name in later if name.endswith(ENCRYPTED)]
         return all(map(self._has_key, (base.snapshot_id, *closed[:1], *closed[-1:])))
 
@@ -234,13 +236,13 @@ class ArchiveStore:
         start = self._objects.read_start(name, encryption.HEADER_BYTES)
         return not encryption.has_another_key(start, self._key)
 
-    def read_header(self, history: str, span: Span) -> Header:
-        """Return what a segment says of itself.
+    def read_end(self, found: Restorable) -> Header:
+        """Return what the last segment that continues a snapshot says of itself.
 
         Raises:
             NeedsOperator: it is damaged, or there is another key.
         """
-        name = self._list_history(history)[span]
+        name = found.segments[found.chain[-1]]
         ((_, data),) = self._objects.read_all((name,))
         return _decode(name, self._open(name, data))
 
