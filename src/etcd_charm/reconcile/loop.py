@@ -31,7 +31,6 @@ from etcd_charm.reconcile.gather import JujuFacts, gather
 from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations.backups import (
     catch_up,
-    describe_archiver,
     keep_archiver,
     look_at_bucket,
     request_bucket,
@@ -57,6 +56,8 @@ GRANT_S = 60
 """Neither Juju nor an object store reports that access was granted."""
 STANDBY_S = 60
 """No event announces that a copy is complete, or that the primary is lost."""
+ARCHIVER_S = 75
+"""The archiver takes a minute to find the snapshot that an action has taken for it."""
 SOON_S = 1
 USERS_S = 1
 """Users of new consumers are the next hook's business."""
@@ -198,12 +199,12 @@ class Reconciler:
             return self._report_problems(juju)
         facts = self._look[1] if self._look else self.observe(juju, None)
         facts = look_at_bucket(self._charm, self._workload, facts)
-        problem = describe_archiver(self._workload.read_archiver(), facts.now_s)
-        facts = replace(facts, archive_problem=problem)
         plan = decide(facts)
         if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
             waiting = plan.waiting
             self._workload.schedule_wake(juju.unit, waiting.after_s, waiting.reason)
+        elif facts.archive_note:
+            self._workload.schedule_wake(juju.unit, ARCHIVER_S, facts.archive_note)
         return self._report_on(facts, plan)
 
     def _report_neighbour(self, neighbour: str) -> status.Report:
@@ -323,9 +324,9 @@ class Reconciler:
             # The look after the step met an election, whose end no event announces.
             reason = "waiting for an election to end"
             plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, ELECTION_S))
-        facts = look_at_bucket(self._charm, self._workload, facts)
         if not facts.is_dying and facts.restore is None and facts.rebuild is None:
-            facts = keep_archiver(self._charm, self._workload, facts)
+            keep_archiver(self._charm, self._workload, facts)
+        facts = look_at_bucket(self._charm, self._workload, facts)
         catch_up(self._workload, facts)
         report = self._report_on(facts, plan)
         if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:

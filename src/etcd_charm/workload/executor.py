@@ -642,9 +642,8 @@ class LocalWorkload(Workload):
         self._memory.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
         return problem
 
-    def keep_archiver(self, unit: str, wanted: Archiving) -> ArchiveReport:
+    def keep_archiver(self, unit: str, wanted: Archiving) -> None:
         archiving.keep(self._paths, unit, wanted)
-        return self.read_archiver()
 
     def read_archiver(self) -> ArchiveReport:
         return archiving.read_report(self._paths)

@@ -479,9 +479,8 @@ class FakeEngine:
         self.bucket = bucket
         return self.store
 
-    def keep_archiver(self, unit: str, wanted: Archiving) -> ArchiveReport:
+    def keep_archiver(self, unit: str, wanted: Archiving) -> None:
         self.archiving = wanted
-        return self.archive_report
 
     def read_archiver(self) -> ArchiveReport:
         return self.archive_report

@@ -7,6 +7,7 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import format_place
+from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives.store import ENDED, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import ArchiveReport
@@ -86,13 +87,16 @@ def test_the_application_says_what_archiving_lacks(bench, report, text, is_watch
     assert isinstance(state.app_status, testing.ActiveStatus)
     assert text in state.app_status.message
     assert [after_s for after_s, _ in b.engine.wakes] == [60] * is_watched, "nobody tells its end"
-
-
-def test_an_action_does_not_hide_that_no_changes_are_archived(bench):
-    b, state = related(bench)
-    b.engine.archive_report = ArchiveReport(5, "it is full")
     state = b.run(b.context.on.action("health"), state)
-    assert "no changes archived for" in state.app_status.message
+    assert text in state.app_status.message, "an action hides neither"
+
+
+def test_the_status_asks_for_a_snapshot_no_longer_than_the_archiver_does(bench):
+    b, state = related(bench)
+    b.engine.archive_report = ArchiveReport(lacks_snapshot=True)
+    b.engine.wakes.clear()
+    b.run(b.context.on.action("snapshot"), state)
+    assert [after_s > LACKING_S for after_s, _ in b.engine.wakes] == [True]
 
 
 def test_the_bucket_says_what_can_be_restored(store):

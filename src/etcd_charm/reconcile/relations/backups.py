@@ -93,9 +93,10 @@ def read_bucket(model: ops.Model) -> Bucket | None:
 
 
 def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Facts:
-    """Add what keeps snapshots from the related bucket: the leader says it for all units."""
+    """Add what keeps snapshots and changes from the related bucket: the leader says it for all units."""
     if not facts.is_leader:
         return facts
+    facts = _add_archiver(workload.read_archiver(), facts)
     try:
         bucket = read_bucket(charm.model)
         return replace(facts, bucket_problem=workload.check_bucket(bucket) if bucket else "")
@@ -160,8 +161,8 @@ def find_key_problem(charm: ops.CharmBase) -> str:
     return ""
 
 
-def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Facts:
-    """Have the Juju leader archive changes while there is a bucket; add what keeps it from that.
+def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> None:
+    """Have the Juju leader archive changes while there is a bucket.
 
     A leader from before brings what it has into the bucket. That both archive for a while does no
     harm: names of segments say revisions.
@@ -169,18 +170,18 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fac
     unit = charm.unit.name
     if not facts.is_leader:
         workload.end_archiver(unit, brings_rest=True)
-        return facts
+        return
     try:
         bucket = read_bucket(charm.model)
         key = read_snapshot_key(charm)
     except NeedsOperator:
-        return facts  # said elsewhere; what was archived until now goes on
+        return  # said elsewhere; what was archived until now goes on
     if bucket is None or not facts.settings.archive_age_s:
         workload.end_archiver(unit, brings_rest=False)
-        return facts
+        return
     if facts.view is None or not facts.view.voters:
-        return facts  # there is no cluster yet, or a timer looks again for one
-    report = workload.keep_archiver(
+        return  # there is no cluster yet, or a timer looks again for one
+    workload.keep_archiver(
         unit,
         Archiving(
             bucket=bucket,
@@ -191,16 +192,14 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fac
             urls=tuple(sorted(url for one in facts.view.voters for url in one.client_urls)),
         ),
     )
-    if problem := describe_archiver(report, facts.now_s):
-        return replace(facts, archive_problem=problem)
+
+
+def _add_archiver(report: ArchiveReport, facts: Facts) -> Facts:
+    """Add what has kept changes from the bucket for long enough to be said, or from being of use."""
+    if report.problem and facts.now_s - report.since_s >= PATIENCE_S:
+        age = format_age(facts.now_s - report.since_s)
+        return replace(facts, archive_problem=f"no changes archived for {age}: {report.problem}")
     if report.lacks_snapshot:
         text = "archived changes need a snapshot to go on from: run the action snapshot"
         return replace(facts, archive_note=text)
     return facts
-
-
-def describe_archiver(report: ArchiveReport, now_s: int) -> str:
-    """Return what has kept changes from the bucket for long enough to be said."""
-    if not report.problem or now_s - report.since_s < PATIENCE_S:
-        return ""
-    return f"no changes archived for {format_age(now_s - report.since_s)}: {report.problem}"

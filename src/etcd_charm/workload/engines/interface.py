@@ -546,8 +546,8 @@ class Workload(OptionsHere, Protocol):
     def check_bucket(self, bucket: Bucket) -> str:
         """Return what keeps snapshots from a bucket; one that has not changed is asked rarely."""
 
-    def keep_archiver(self, unit: str, wanted: Archiving) -> ArchiveReport:
-        """Have this unit archive changes; return how that goes."""
+    def keep_archiver(self, unit: str, wanted: Archiving) -> None:
+        """Have this unit archive changes."""
 
     def read_archiver(self) -> ArchiveReport:
         """Return how archiving goes on this unit, and change nothing."""
