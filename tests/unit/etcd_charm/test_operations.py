@@ -2,6 +2,7 @@
 
 import errno
 import json
+from dataclasses import replace
 
 import pytest
 from ops import testing
@@ -330,14 +331,16 @@ def test_foreign_data_is_adopted_only_when_it_is_confirmed(bench):
     assert b.engine.is_running
 
 
+@pytest.mark.parametrize("still_leads", [True, False])
 @pytest.mark.parametrize("option", ["auth-enabled", "tls"])
-def test_auth_is_turned_off_in_adopted_data_if_the_options_say_so(bench, option):
+def test_auth_is_turned_off_in_adopted_data_if_the_options_say_so(bench, option, still_leads):
     b = bench()
     b.engine.data = DataState.FOREIGN
     relations = {testing.PeerRelation("cluster")}
     state = testing.State(leader=True, relations=relations, config={option: False})
     for event in (b.context.on.leader_elected, b.context.on.config_changed, b.context.on.start):
         state = b.run(event(), state)
+    state = replace(state, leader=still_leads)
     state = b.run(b.context.on.action("adopt-data", params={"confirm": True}), state)
     assert app_bag(state).get("access") == "unknown"
     assert b.engine.prepared[-1].settings.tls, "only a certificate may turn it off"

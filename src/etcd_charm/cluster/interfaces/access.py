@@ -17,7 +17,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import Final
 
-from etcd_charm.cluster.facts import Access, Facts, UserSpec
+from etcd_charm.cluster.facts import Access, DataState, Facts, UserSpec
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import KeepAccess
 from etcdwire.data_classes import frozen
@@ -102,6 +102,9 @@ def choose_access(facts: Facts) -> Access:
 
 def decide_access(facts: Facts) -> AccessDecision:
     """Return the step of the Juju leader, if what is recorded is not what should be."""
+    if facts.is_leader and facts.engine.data is DataState.FOREIGN and not facts.is_cluster_known:
+        # Recorded with the claim: by the time of `adopt-data` another unit may lead.
+        return AccessDecision(record=None if facts.access == UNKNOWN else UNKNOWN)
     if not facts.is_leader or facts.view is None or not facts.view.has_quorum:
         return AccessDecision()
     if facts.view.standby is not None:

@@ -267,7 +267,7 @@ class MemberActions:
             raise ActionRefused(f"{what}: confirm that with {parameter}")
         bag[bags.CLAIM] = bags.encode_claim(Claim(juju.unit, make_token(), juju.settings.engine))
         bag[bags.CLUSTER_ID] = ""
-        bag[bags.ACCESS] = ""
+        bag[bags.ACCESS] = UNKNOWN if has_data else ""
         self.context.workload.schedule_wake(juju.unit, 1, "founding again")
         text = f"{juju.unit} founds the cluster in its next hook"
         if has_data:
@@ -286,7 +286,7 @@ class MemberActions:
                 "the data becomes this application's: repeat this with confirm=true"
             )
         self.context.workload.adopt_data(facts.claim.token)
-        if juju.is_leader:  # the data may have auth on
+        if juju.is_leader:  # an earlier charm claimed without recording that auth may be on
             self.context.lead(juju)[bags.ACCESS] = UNKNOWN
         self.context.carry_out()
         event.set_results({"output": self.context.reconciler.describe().message})
