@@ -42,17 +42,17 @@ class Upkeep(Maintenance):
         raise Retry(problem)
 
     def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
+        # A read that is told to try again later does so for all its time: it gets the short one.
+        wanted = revision or self._ask(urls, ask_revision, CALL_TIMEOUT_S)
+        assert isinstance(wanted, int)
 
-        def ask(client: Client) -> int:
-            wanted = revision or ask_revision(client)
+        def ask(client: Client) -> None:
             request = messages.CompactionRequest(wanted, physical)
             path = b"/etcdserverpb.KV/Compact"
             client.call(path, request, messages.CompactionResponse, is_write=True)
-            return wanted
 
-        done = self._ask(urls, ask, SLOW_TIMEOUT_S)
-        assert isinstance(done, int)
-        return done
+        self._ask(urls, ask, SLOW_TIMEOUT_S)
+        return wanted
 
     def defragment(self, url: str) -> tuple[int, int]:
 

@@ -2,14 +2,18 @@
 
 import signal
 import threading
+import time
 from pathlib import Path
 
 import pytest
 
+from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import ClusterView
-from etcd_charm.workload import cluster_view
+from etcd_charm.workload import cluster_view, upkeep
+from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.machine.paths import Paths
 from kvclient import Client
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
 BUSY_S = 1.5
@@ -53,3 +57,18 @@ def test_who_hangs_is_told_from_who_is_dead(
     assert not view.has_quorum
     seen = {member.name: (member.is_reachable, member.is_slow) for member in view.members}
     assert seen == {"m0": (False, False), "m1": (False, True), "m2": (True, False)}
+
+
+def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No hook runs meanwhile, not even the one that would bring the right credentials."""
+    monkeypatch.setattr(upkeep, "CALL_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(upkeep, "SLOW_TIMEOUT_S", 20.0)
+    care = upkeep.Upkeep(Admin(Paths(charm=tmp_path, root=tmp_path)), Path("raftkvctl"))
+    flags = ("--follow", f"http://127.0.0.1:{free_ports(1)[0]}")
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster:
+        began_s = time.monotonic()
+        with pytest.raises(Retry, match="being filled"):
+            care.compact(cluster.endpoints, 0, physical=False)
+        assert time.monotonic() - began_s < 10
