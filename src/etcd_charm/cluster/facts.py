@@ -347,6 +347,8 @@ class ClusterView:
     """The lowest API version among the members that answered."""
     alarms: tuple[str, ...] = ()
     """Raised alarms, such as `NOSPACE at etcd0`."""
+    is_fenced: bool = False
+    """It is an etcd whose writes a standby has stopped by an alarm, to take over."""
     round_trip_ms: int = 0
     """The slowest round trip from this unit to another member."""
     standby: StandbyView | None = None

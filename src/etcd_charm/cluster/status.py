@@ -36,6 +36,10 @@ PROMOTED = (
     "option follow: this cluster took over and takes writes, so it follows none: reset the option; to "
     "follow another cluster, deploy a new application"
 )
+FENCED = (
+    "takes no writes: a standby took over; remove this. The action alarm-disarm would let both take "
+    "writes"
+)
 NEXT_UNIT = {2: "a third", 4: "a fifth", 6: "a seventh"}
 VOTERS_LOST = "the units of all voting members are gone, and their data with them: run restore"
 
@@ -155,6 +159,8 @@ def _describe_cluster(view: ClusterView) -> Report:
     """Return how the cluster is as a whole: the same from every unit."""
     if not view.has_quorum:
         return _describe_no_quorum(view)
+    if view.is_fenced:
+        return Report(Level.BLOCKED, FENCED)
     if view.alarms:
         return Report(Level.BLOCKED, f"alarm {', '.join(view.alarms)}: see the action alarm-list")
     silent = [

@@ -10,12 +10,12 @@ import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from typing import TypedDict, TypeVar
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.facts import ClusterView, MemberId, MemberView, StandbyView
-from etcdwire import messages
 from etcdwire.data_classes import frozen
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from etcdwire.own_services.standby import (
@@ -24,6 +24,7 @@ from etcdwire.own_services.standby import (
     StandbyStatusResponse,
 )
 from kvclient import Client, KvClientError, Member, MemberStatus, RequestError
+from kvclient.methods.maintenance import Alarm
 
 CONNECT_S = 1.0
 """A machine takes a connection at once, however busy its programs are."""
@@ -37,6 +38,8 @@ WITH_LASTING_USERS = ("following", "handing-over")
 """In the other phases users of another cluster may take the place of the present ones."""
 QUORUM_KEY = b"\0"
 """Read only to learn whether a quorum answers; it never exists."""
+FENCE_MARK = 0x7362
+"""The highest 16 bits of what a standby's alarm has for a member: `raftkv.server.following.etcd_stop`."""
 RECENT_MS = 30_000
 """A member takes a sample of itself every five seconds."""
 PROBES_MAX = 32
@@ -85,13 +88,16 @@ def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
     answers = [one.status for one in present.values() if one.status is not None]
     leader = next((status.leader_id for status in answers if status.leader_id), 0)
     awake = [url for url, one in present.items() if one.status is not None]
+    alarms = _read_alarms(connect, awake) if leader else ()
+    names = {member.member_id: member.name for member in best.members}
     return ClusterView(
         cluster_id=answers[0].cluster_id if answers else 0,
         members=tuple(_view_member(member, present) for member in best.members),
         leader_id=MemberId(leader),
         has_quorum=best.is_current and bool(leader),
         version=min((status.version for status in answers), default=""),
-        alarms=_read_alarms(connect, awake, best.members) if leader else (),
+        alarms=tuple(_describe_alarm(alarm, names) for alarm in alarms),
+        is_fenced=any(is_fence(alarm) and alarm.member_id not in names for alarm in alarms),
         round_trip_ms=max((present[url].round_trip_ms for url in awake), default=0),
         is_empty=bool(answers) and all(status.revision == 1 for status in answers),
         revision=max((status.revision for status in answers), default=0),
@@ -159,24 +165,23 @@ def is_disk_full(client: Client) -> bool:
     return bool(samples) and samples[-1].is_disk_full
 
 
-def _read_alarms(
-    connect: Connect, urls: Sequence[str], members: Sequence[Member]
-) -> tuple[str, ...]:
+def _read_alarms(connect: Connect, urls: Sequence[str]) -> Sequence[Alarm]:
     """Return the raised alarms as any member knows them."""
-    names = {member.member_id: member.name for member in members}
-    path = b"/etcdserverpb.Maintenance/Alarm"
     for url in urls:
-        try:
-            with connect(url, ANSWER_S) as client:
-                answer = client.call(path, messages.AlarmRequest(), messages.AlarmResponse)
-        except (KvClientError, OSError):
-            continue
-        return tuple(
-            f"{messages.AlarmType(alarm.alarm).name} at "
-            f"{names.get(alarm.memberID) or f'{alarm.memberID:x}'}"
-            for alarm in answer.alarms
-        )
+        with suppress(KvClientError, OSError), connect(url, ANSWER_S) as client:
+            return client.alarm_list()
     return ()
+
+
+def is_fence(alarm: Alarm) -> bool:
+    """Whether an alarm looks like the one by which a standby stops an etcd."""
+    return alarm.kind == "CORRUPT" and alarm.member_id >> 48 == FENCE_MARK
+
+
+def _describe_alarm(alarm: Alarm, names: Mapping[int, str]) -> str:
+    if is_fence(alarm) and alarm.member_id not in names:
+        return f"{alarm.kind} by a standby that took over: no data is damaged"
+    return f"{alarm.kind} at {names.get(alarm.member_id) or f'{alarm.member_id:x}'}"
 
 
 def _describe_standby(said: Sequence[_Said]) -> _StandbyFields:

@@ -31,6 +31,7 @@ from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
 from kvclient import Client, ClientTLS, KvClientError, RequestError
+from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.etcd.conftest import ROOT
 from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for
@@ -206,3 +207,13 @@ def test_restored_data_that_had_no_users_serves_nobody_without_rights(
     monkeypatch.setattr(restoring, "_keep_access", look)
     restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
     assert refusals == ["etcdserver: permission denied"]
+
+
+def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: Started) -> None:
+    admin, wanted = started
+    with Client([wanted.client_url], tls=admin.tls) as client:
+        StoppedEtcd(client, make_mark(1, ["https://standby:2379"], 1))
+    view = admin.look(wanted.client_url, [])
+    assert view is not None
+    assert view.is_fenced
+    assert view.alarms == ("CORRUPT by a standby that took over: no data is damaged",)

@@ -202,6 +202,15 @@ def test_an_alarm_blocks_and_names_the_action():
     assert describe_app(known, decide(known)).level is Level.BLOCKED
 
 
+def test_an_etcd_that_was_taken_over_says_so_and_warns_of_alarm_disarm():
+    known = healthy(3)
+    fenced = dataclasses.replace(known.view, alarms=("CORRUPT",), is_fenced=True)
+    known = dataclasses.replace(known, view=fenced)
+    for report in (describe(known, decide(known)), describe_app(known, decide(known))):
+        assert report.level is Level.BLOCKED
+        assert report.message.startswith("takes no writes: a standby took over")
+
+
 def test_a_learner_says_how_far_it_is():
     known = healthy(2)
     learner = member(0, is_learner=True, applied_index=30)

@@ -12,6 +12,7 @@ from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
 from etcd_charm.cluster.members.rollout import are_others_healthy
 from etcd_charm.cluster.plan import UNUSABLE
+from etcd_charm.cluster.status import FENCED
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
@@ -131,6 +132,8 @@ class MemberActions:
         """Take over from the cluster that this one follows."""
         _, facts = self.context.observe()
         view = demand_view(facts)
+        if view.is_fenced:
+            raise ActionRefused(f"this cluster follows no other one, and {FENCED}")
         if view.standby is None:
             raise ActionRefused("this cluster takes writes already: it follows no other one")
         is_forced = event.params.get("force") is True
