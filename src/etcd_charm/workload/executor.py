@@ -662,7 +662,7 @@ class LocalWorkload(Workload):
         schedule.start_now(self._paths, unit)
 
     def _swap_restored(self, restore_id: str) -> None:
-        restoring.swap_restored(self._machine, self._desired, self._storage, restore_id)
+        restoring.swap_restored(self._machine, self._storage, restore_id)
         self._write_config(is_starting=True)
         self._remember_start()
 

@@ -19,7 +19,7 @@ import pytest
 from etcd_charm.cluster.facts import Access, UserSpec
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.backups import restoring, v2_keys
+from etcd_charm.workload.backups import restoring, snapshots, v2_keys
 from etcd_charm.workload.certificates import KeyPair, issue_leaf, make_authority, read_client
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import EtcdEngine, check_programs
@@ -30,6 +30,7 @@ from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
+from etcdwire import messages
 from kvclient import Client, ClientTLS, KvClientError, RequestError
 from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.etcd.conftest import ROOT
@@ -217,3 +218,47 @@ def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: S
     assert view is not None
     assert view.is_fenced
     assert view.alarms == ("CORRUPT by a standby that took over: no data is damaged",)
+
+
+TREE = {"dir": True, "nodes": [{"key": "/a", "value": "1"}]}
+
+
+@pytest.mark.parametrize("serves_v2", [True, False])
+def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_stops(
+    started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, serves_v2: bool
+) -> None:
+    admin, wanted = started
+    url, paths = wanted.client_url, Paths(charm=ROOT, root=tmp_path)
+    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
+    wanted = dataclasses.replace(
+        wanted, settings=dataclasses.replace(wanted.settings, enable_v2=serves_v2)
+    )
+    serves_v2 = bool(engine.list_options(wanted.settings).get("enable-v2"))
+    with Client([url], tls=admin.tls) as client:
+        StoppedEtcd(client, make_mark(1, ["https://standby:2379"], 1))
+        full = messages.AlarmRequest(messages.AlarmAction.ACTIVATE, 7, messages.AlarmType.NOSPACE)
+        client.call(b"/etcdserverpb.Maintenance/Alarm", full, messages.AlarmResponse)
+    source = snapshots.pack_snapshot(
+        lambda write: admin.save_snapshot(url, write), tmp_path, TREE, paths.var
+    ).path
+    data = DataDirectory(paths, memory)
+    machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
+    options = RestoreOptions(
+        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True,
+        access=Access(is_enabled=True, users=()),
+    )  # fmt: skip
+    report = restoring.prepare_restore(machine, wanted, None, options)
+    seen = []
+
+    def look(_: restoring.Machine, url: str, __: Access | None) -> str:
+        with Client([url], tls=admin.tls) as client:
+            nodes = (v2_keys.read_tree(url, admin.tls) or {}).get("nodes", [])
+            seen.append((client.alarm_list(), [node["value"] for node in nodes]))
+        return ""
+
+    monkeypatch.setattr(restoring, "_keep_access", look)
+    restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
+    assert seen == [((), ["1"] if serves_v2 else [])]
+    assert (json.loads(report.v2_left.read_text()) if report.v2_left else None) == (
+        None if serves_v2 else TREE
+    )

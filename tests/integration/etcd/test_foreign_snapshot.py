@@ -1,7 +1,9 @@
 """A snapshot that etcd 3.4 itself has taken, users and all, becomes the data of three units."""
 
+import json
 import os
 import subprocess
+import tarfile
 
 import pytest
 
@@ -87,6 +89,24 @@ def test_a_snapshot_of_etcd_is_restored_on_three_units_with_its_users(snapshot, 
         with Client(keys.endpoints, tls=keys.tls, timeout_s=10.0) as client:
             assert client.put(b"after", b"1")
         assert_still_guarded(juju, leader)
+
+
+def test_one_with_keys_of_v2_is_restored_in_plain_http(snapshot, tmp_path):
+    """Its users count until the charm has turned auth off, and raftkvd asks for them in v2, too."""
+    tree, source = tmp_path / "v2-keys.json", tmp_path / "both.tar.gz"
+    tree.write_text(json.dumps({"dir": True, "nodes": [{"key": "/old", "value": "kept"}]}))
+    with tarfile.open(source, "w:gz") as archive:
+        archive.add(snapshot, "snapshot.db")
+        archive.add(tree, tree.name)
+    with open_model() as juju:
+        juju.deploy(ETCD, "etcd", config={"tls": False})
+        text = "cluster is healthy with 1 member, plain http"
+        juju.wait(lambda status: text in str(status.apps["etcd"].units), successes=1)
+        juju.scp(source, "etcd/0:/home/ubuntu/both.tar.gz")
+        task = juju.run("etcd/0", "restore", {"path": "/home/ubuntu/both.tar.gz"})
+        assert task.results["restore"]["state"] == "restored"
+        read = "curl -sS --max-time 5 http://127.0.0.1:2379/v2/keys/old || :"
+        wait_for(lambda: "kept" in juju.exec(read, unit="etcd/0").stdout, 120, "v2 is served")
 
 
 def assert_still_guarded(juju, leader: str) -> None:

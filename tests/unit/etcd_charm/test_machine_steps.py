@@ -13,7 +13,7 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
 from etcd_charm.cluster.steps import RestartMember, StartMember, StopForRebuild, SwapRestored
 from etcd_charm.workload import executor
-from etcd_charm.workload.backups import restoring, v2_keys
+from etcd_charm.workload.backups import restoring
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
@@ -178,9 +178,8 @@ def test_keys_of_v2_that_are_not_served_keep_no_later_restore_from_beginning(
 ):
     """The first restore leaves them in a file next to the data."""
     machine.fill()
-    monkeypatch.setattr(restoring, "prove", lambda *_: Proof(5))
+    monkeypatch.setattr(restoring, "prove", lambda *_: Proof(5, lacks_v2=True))
     monkeypatch.setattr(RaftkvEngine, "restore", lambda _, order: order.target.mkdir())
-    monkeypatch.setattr(v2_keys, "read_tree", lambda *_: None)
     source, home = tmp_path / "snapshot.tar.gz", machine.paths.data.resolve().parent
     (tmp_path / "snapshot.db").touch()
     (tmp_path / "v2-keys.json").write_text("{}")

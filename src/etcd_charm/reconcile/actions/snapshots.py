@@ -56,6 +56,10 @@ SCHEDULED_FOLDER = SNAPSHOT_FOLDER / SCHEDULED
 UNVERIFIED_FOLDER = SCHEDULED_FOLDER / "unverified"
 """Has the last scheduled snapshot until a member has served from it: it takes no good one's place."""
 CUT_OFF = "this member has no quorum: the snapshot lacks what the others have written without it"
+V2_LEFT = (
+    "the snapshot's keys of v2 are not restored, because v2 is not served: see the option enable-v2, "
+    "then restore again. They are in {}"
+)
 
 
 def _is_cut_off(facts: Facts) -> bool:
@@ -256,6 +260,8 @@ class SnapshotActions:
                 bags.write(bag, {bags.RESTORE_FAILURE: ""})
                 raise ActionRefused(f"nothing was restored: {obstacle}")
         self._say_restored(event, juju, order, report.revision)
+        if report.v2_left is not None:
+            event.set_results({"warning": V2_LEFT.format(report.v2_left)})
 
     def _read_restore_options(
         self, event: ops.ActionEvent, facts: Facts, order: Restore, source: Path

@@ -11,7 +11,7 @@ import socket
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Access, RestoreState
 from etcd_charm.workload.admin import Admin, ask_revision
 from etcd_charm.workload.backups import snapshots, v2_keys
+from etcd_charm.workload.cluster_view import is_fence
 from etcd_charm.workload.engines.interface import (
     Engine,
     Proof,
@@ -41,6 +42,8 @@ PROOF_WAIT_S = 120.0
 PROOF_PAUSE_S = 0.2
 PROOF_CALL_S = 30.0
 """Hashing gigabytes takes a while."""
+NO_QUOTA = -1
+"""What fits is for the serving member to say: an alarm of a throw-away one would stay in the data."""
 START_TRIES = 10
 """Hooks of half a minute each: what does not serve by then goes back."""
 UNPACKED = ".restore-"
@@ -88,7 +91,7 @@ def name_fresh(home: Path, restore_id: str) -> Path:
 
 
 def name_v2(home: Path, restore_id: str) -> Path:
-    """Return the file with the keys of v2 that a restore brings, until they are written."""
+    """Return the file with the keys of v2 that a restore brings where v2 is not served."""
     return home / f"restored-{restore_id}.v2.json"
 
 
@@ -139,7 +142,8 @@ def prepare_restore(
         keeps_backup=options.keeps_backup,
     )
     machine.memory.change(restore=memory)
-    return RestoreReport(state=RestoreState.READY, revision=proof.revision)
+    unserved = v2_target if v2_target.is_file() else None
+    return RestoreReport(state=RestoreState.READY, revision=proof.revision, v2_left=unserved)
 
 
 def _drop_folders(home: Path, prefix: str) -> None:
@@ -185,17 +189,18 @@ def _make_and_prove(
             seen_revision=making.seen_revision,
             allows_rollback=making.allows_rollback,
         )
+        tree = content.v2_keys if v2_target is not None else None
         try:
             machine.engine.restore(order)
-            proof = prove(machine, fresh, wanted, access)
+            proof = prove(machine, fresh, wanted, access, tree)
         except host.ProgramFailed as error:
             shutil.rmtree(fresh, ignore_errors=True)
             raise NeedsOperator(f"the snapshot cannot be restored: {error}") from error
         except NeedsOperator:
             shutil.rmtree(fresh, ignore_errors=True)
             raise
-        if content.v2_keys is not None and v2_target is not None:
-            shutil.copyfile(content.v2_keys, v2_target)
+        if tree is not None and v2_target is not None and proof.lacks_v2:
+            shutil.copyfile(tree, v2_target)
     return proof
 
 
@@ -216,7 +221,13 @@ def verify_snapshot(machine: Machine, wanted: Wanted, storage: Path | None, sour
         return _make_and_prove(machine, wanted, replace(making, log_bytes=LOG_BYTES))
 
 
-def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = None) -> Proof:
+def prove(
+    machine: Machine,
+    data: Path,
+    wanted: Wanted,
+    access: Access | None = None,
+    v2_tree: Path | None = None,
+) -> Proof:
     """Run a throw-away member on a data directory, on loopback; return what it says of itself.
 
     It serves with this unit's certificates, whatever the option `tls` says, so that it is asked as
@@ -224,9 +235,10 @@ def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = 
 
     With `access` the data gets these users, and auth. Otherwise data that came without users would
     be open to every certificate, from when it serves until the Juju leader sees to that.
+    It gets the keys of `v2_tree` here as well: after the swap nothing may be left that can be refused.
 
     Raises:
-        NeedsOperator: it does not come to lead its one-member cluster.
+        NeedsOperator: it does not come to lead its one-member cluster, or does not take the keys.
     """
     client_port, peer_port = find_ports(2)
     security = _list_security(machine.paths)
@@ -243,6 +255,7 @@ def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = 
         "initial-cluster": f"{wanted.member_name}={peer_url}",
         "initial-cluster-state": "existing",
         "log-level": "warn",
+        "quota-backend-bytes": NO_QUOTA,
         # The audit log is the serving member's, which could not open a file that root has made.
         **machine.engine.list_options(replace(wanted.settings, audit_log="off")),
         **security,
@@ -259,11 +272,35 @@ def prove(machine: Machine, data: Path, wanted: Wanted, access: Access | None = 
                 proof = _ask(client_url, tls)
                 problem = _keep_access(machine, client_url, access) if proof else ""
                 if proof is not None and not problem:
-                    return proof
+                    return proof if access is None else _complete(client_url, tls, proof, v2_tree)
                 time.sleep(PROOF_PAUSE_S)
             lines = log.read_text(errors="replace").strip().splitlines()
     last = problem or (lines[-1] if lines else "it said nothing")
     raise NeedsOperator(f"a member does not start on the restored data: {last}")
+
+
+def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> Proof:
+    """End the alarms that were about the snapshot's cluster, and write the keys of v2.
+
+    etcd's snapshots have its alarms. One that says that the data is damaged stays.
+
+    Raises:
+        NeedsOperator: a key was not taken.
+    """
+    with suppress(KvClientError), Client([url], tls=tls, timeout_s=PROOF_CALL_S) as client:
+        for alarm in client.alarm_list():  # any that stays is named by the status
+            if alarm.kind == "NOSPACE" or is_fence(alarm):
+                client.alarm_disarm(alarm)
+    if v2_tree is None:
+        return proof
+    try:
+        tree = json.loads(v2_tree.read_text())
+        if v2_keys.read_tree(url, tls) is None:
+            return replace(proof, lacks_v2=bool(tree.get("nodes")))
+        v2_keys.write_tree(url, tls, tree)
+    except (Retry, ValueError) as error:
+        raise NeedsOperator(f"the snapshot's keys of v2 cannot be restored: {error}") from error
+    return proof
 
 
 def _keep_access(machine: Machine, url: str, access: Access | None) -> str:
@@ -317,7 +354,7 @@ def find_ports(count: int) -> list[int]:
     return ports
 
 
-def swap_restored(machine: Machine, wanted: Wanted, storage: Path | None, restore_id: str) -> None:
+def swap_restored(machine: Machine, storage: Path | None, restore_id: str) -> None:
     """Put the prepared directory in the place of the data and start it.
 
     Raises:
@@ -345,7 +382,6 @@ def swap_restored(machine: Machine, wanted: Wanted, storage: Path | None, restor
             raise Retry("restoring: the restored data is still being read")
         _put_back(machine, home, order)
         return
-    _write_v2(machine, wanted, home, restore_id)
     machine.memory.change(founded_token=order.token, has_left=False)
     _finish(machine, order, RestoreState.RESTORED)
 
@@ -392,17 +428,6 @@ def _put_back(machine: Machine, home: Path, order: RestoreMemory) -> None:
         former.replace(data)
     machine.data.mark(home, order.former_token)
     _finish(machine, order, RestoreState.FAILED, "the restored data does not start")
-
-
-def _write_v2(machine: Machine, wanted: Wanted, home: Path, restore_id: str) -> None:
-    file = name_v2(home, restore_id)
-    if not file.is_file():
-        return
-    tree = json.loads(file.read_text())
-    if v2_keys.read_tree(wanted.client_url, machine.admin.tls) is None:
-        return  # not served here: the file stays next to the data
-    v2_keys.write_tree(wanted.client_url, machine.admin.tls, tree)
-    file.unlink()
 
 
 def _finish(

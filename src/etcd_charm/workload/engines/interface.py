@@ -231,6 +231,8 @@ class RestoreReport:
     restore_id: str = ""
     has_swapped: bool = False
     """Whether the restored data took the place of the present, and may serve."""
+    v2_left: Path | None = None
+    """The file with the snapshot's keys of v2, if the engine does not serve these."""
 
 
 class Engine(Protocol):
@@ -290,6 +292,8 @@ class Proof:
     hash: int = 0
     """0 where it does not say: it wants to know who asks, or does not serve the call."""
     compact_revision: int = 0
+    lacks_v2: bool = False
+    """Whether the snapshot has keys of v2 that it did not take, because it does not serve v2."""
 
 
 @frozen
