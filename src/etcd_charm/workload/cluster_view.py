@@ -113,10 +113,10 @@ def _ask_member(connect: Connect, url: str) -> _Said:
         with connect(url, ANSWER_S) as client:
             status = client.status()
             said = replace(said, status=status, standby=read_standby(client))
-            if said.standby is not None and said.standby.phase in WITH_LASTING_USERS:
-                said = replace(said, has_auth=client.auth_status().enabled)
             said = replace(said, members=client.member_list(linearizable=False))
             if status.leader_id:
+                if said.standby is not None and said.standby.phase in WITH_LASTING_USERS:
+                    said = replace(said, has_auth=client.auth_status().enabled)
                 members = read_current(client, said.standby)
                 said = replace(said, members=members, is_current=True)
     except (KvClientError, OSError):

@@ -72,3 +72,21 @@ def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(
         with pytest.raises(Retry, match="being filled"):
             care.compact(cluster.endpoints, 0, physical=False)
         assert time.monotonic() - began_s < 10
+
+
+def test_a_standby_without_a_quorum_still_shows_its_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("primary", "standby"):
+        (tmp_path / name).mkdir()
+    with Cluster("raftkv", tmp_path / "primary") as primary:
+        flags = ("--follow", primary.endpoints[0])
+        with Cluster("raftkv", tmp_path / "standby", size=2, flags=flags) as cluster:
+            wait_for(lambda: "following" in str(look(cluster).standby), 20, "it follows")
+            cluster.wait_published(cluster.members[1])
+            cluster.members[0].kill()
+            monkeypatch.setattr(cluster_view, "ANSWER_S", 0.5)
+            wait_for(lambda: not look(cluster).leader_id, 20, "the last one has no quorum")
+            view = look(cluster)
+    assert not view.has_quorum
+    assert [member.name for member in view.members if member.is_reachable] == ["m1"]
