@@ -174,6 +174,10 @@ class Reconciler:
         """Have a timer run the next hook of this unit as soon as this one has ended."""
         self._workload.schedule_wake(self.unit, SOON_S, reason)
 
+    def wake_peers(self, reason: str) -> None:
+        """Give all other units a hook, for a change of the cluster that no databag shows."""
+        self._publisher.write_nonce(f"{reason} {secrets.token_hex(4)}")
+
     def keep_look(self, juju: JujuFacts, facts: Facts) -> None:
         """Let the status of a hook that changes nothing rest on the look that it took."""
         self._look = (juju, facts)

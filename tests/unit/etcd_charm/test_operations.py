@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, LogPosition, MemberId, RebuildState
+from etcd_charm.cluster.facts import DataState, LogPosition, MemberId, RebuildState, StandbyView
 from etcd_charm.cluster.steps import ForceAlone, StopForRebuild, StopMember
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
@@ -177,6 +177,15 @@ def test_only_a_standby_is_promoted(bench):
     b, state = with_three(bench)
     with pytest.raises(testing.ActionFailed, match="takes writes already"):
         run_action(b, "promote", state)
+
+
+def test_the_other_units_hear_of_a_promotion_at_once(bench, monkeypatch):
+    """Until the Juju leader has made the users, the new primary refuses its own clients."""
+    b, state = with_three(bench)
+    view = replace(b.engine.cluster.view(), standby=StandbyView("following", "https://a:1"))
+    monkeypatch.setattr(b.engine, "look", lambda *_: view)
+    state = b.run(b.context.on.update_status(), replace(state, leader=False))
+    assert peer_bag(b.run(b.context.on.action("promote"), state)) != peer_bag(state)
 
 
 def test_diagnose_asks_for_a_time_or_a_moment(bench):

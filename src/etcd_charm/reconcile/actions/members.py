@@ -138,6 +138,7 @@ class MemberActions:
             raise ActionRefused("this cluster takes writes already: it follows no other one")
         is_forced = event.params.get("force") is True
         revision = self.context.workload.promote_standby(list_urls(view), force=is_forced)
+        self.context.reconciler.wake_peers("promoted")  # the Juju leader has users to make
         self.context.reconcile()
         text = f"this cluster took over, with all changes up to revision {revision}"
         event.set_results({"output": text, "revision": str(revision)})

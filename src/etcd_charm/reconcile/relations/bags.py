@@ -88,7 +88,7 @@ RESTORE_STEP: Final = "restore-step"
 BAD_DISK: Final = "bad-disk"
 """`yes` while the disk of this unit's data takes no more."""
 NONCE: Final = "nonce"
-"""Names the last membership change that this unit made: its new value triggers a hook of all others."""
+"""Names the last change of the cluster that this unit made: its new value gives all others a hook."""
 
 
 def decode_claim(bag: Mapping[str, str]) -> Claim | None:

@@ -144,6 +144,12 @@ class Publisher:
         bags.write(relation.data[self._charm.unit], content)
         self.show_disk(facts)
 
+    def write_nonce(self, nonce: str) -> None:
+        """Change this unit's databag, which gives all other units a hook."""
+        relation = self._peer_relation
+        if relation is not None:
+            bags.write(relation.data[self._charm.unit], {bags.NONCE: nonce})
+
     def show_disk(self, facts: Facts) -> None:
         """Tell the peers whether this member has room to write."""
         relation = self._peer_relation
