@@ -538,8 +538,8 @@ class LocalWorkload(Workload):
             ),
         )
 
-    def adopt_data(self, token: str) -> None:
-        home = self._data.choose_home(self._storage)
+    def adopt_data(self, token: str, storage: Path | None) -> None:
+        home = self._data.choose_home(storage)
         self._data.mark(home, token)
         self._data.link(home)
         self._memory.change(

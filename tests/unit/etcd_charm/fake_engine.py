@@ -402,7 +402,7 @@ class FakeEngine:
     def pack_debug(self, path: Path, texts: Mapping[str, str]) -> None:
         self.private_files[path] = "".join(texts.values()).encode()
 
-    def adopt_data(self, token: str) -> None:
+    def adopt_data(self, token: str, storage: Path | None) -> None:
         self.data = DataState.OURS
         self.founded_token = token
         self.give_cluster(name_member(self.unit))

@@ -94,6 +94,17 @@ def test_a_leader_hands_over_to_the_most_caught_up_member_before_it_restarts(mac
     assert machine.told == ["restart"]
 
 
+def test_data_is_adopted_on_the_storage_that_brought_it(machine, tmp_path):
+    """An action prepares nothing before, so only it can say where the storage is."""
+    storage = tmp_path / "storage"
+    (storage / "data").mkdir(parents=True)
+    (storage / "data/wal").write_bytes(b"log")
+    assert machine.data.read_state("token", storage) is DataState.FOREIGN
+    machine.workload.adopt_data("token", storage)
+    assert machine.data.read_state("token", storage) is DataState.OURS
+    assert (machine.paths.data / "wal").read_bytes() == b"log"
+
+
 def test_data_that_cannot_be_moved_is_served_where_it_is(machine, tmp_path, monkeypatch):
     machine.fill()
     storage = tmp_path / "storage"

@@ -289,7 +289,7 @@ class MemberActions:
             raise ActionRefused(
                 "the data becomes this application's: repeat this with confirm=true"
             )
-        self.context.workload.adopt_data(facts.claim.token)
+        self.context.workload.adopt_data(facts.claim.token, juju.storage)
         if juju.is_leader:  # an earlier charm claimed without recording that auth may be on
             self.context.lead(juju)[bags.ACCESS] = UNKNOWN
         self.context.carry_out()

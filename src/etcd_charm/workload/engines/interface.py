@@ -500,7 +500,7 @@ class Workload(OptionsHere, Protocol):
     def pack_debug(self, path: Path, texts: Mapping[str, str]) -> None:
         """Write a support bundle with these texts, without secrets."""
 
-    def adopt_data(self, token: str) -> None:
+    def adopt_data(self, token: str, storage: Path | None) -> None:
         """Make the data of another cluster this one's; its next start is alone."""
 
     def pause(self, *, paused: bool) -> None:
