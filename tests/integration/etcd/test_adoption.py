@@ -30,8 +30,9 @@ def test_adopted_data_serves_by_the_new_options_and_takes_another_member(engine,
             attach_storage=wait_free_storage(juju),
         )
         juju.wait(lambda status: "adopt-data" in str(status.apps["etcd"].units), successes=1)
+        juju.add_unit("etcd")  # it tries to join as soon as there is a cluster
+        juju.wait(lambda status: "to found the" in str(status.apps["etcd"].units), successes=1)
         juju.run("etcd/0", "adopt-data", {"confirm": True})
-        juju.add_unit("etcd")
         text = "cluster is healthy with 2 members, plain http"
         status = juju.wait(lambda now: str(now.apps["etcd"].units).count(text) == 2, successes=1)
         for endpoint in list_endpoints(status):

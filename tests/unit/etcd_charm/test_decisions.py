@@ -153,6 +153,15 @@ def test_a_joiner_adds_only_itself():
     assert plan.steps[0] == AddLearner(url(0))
 
 
+def test_a_joiner_waits_until_adopted_data_has_announced_its_address():
+    adopted = view(member(1, peer_urls=(url(9),)))
+    plan = decide(facts(1, engine=EMPTY, view=adopted))
+    assert not plan.steps
+    assert plan.waiting.reason == "waiting for etcd/1 to announce its address"
+    leaving = facts(1, engine=EMPTY, view=adopted, units_alive=frozenset({ME}))
+    assert decide(leaving).steps[0] == AddLearner(url(0))
+
+
 def ghostly(**changes) -> Facts:
     dead = member(2, is_reachable=False)
     fields = {"is_leader": True, "view": view(member(0), member(1), dead)}

@@ -99,10 +99,29 @@ def _enter(facts: Facts, view: ClusterView) -> Plan:
         if chores.waiting is not None:
             return chores  # a leader that is no member itself still removes what is in its way
         return Plan(waiting=Waiting(f"waiting for {who} to finish joining", WokenBy.PEER))
+    if mover := _find_lone_mover(facts, view):
+        reason = f"waiting for {mover} to announce its address"
+        return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     return Plan(
         steps=(AddLearner(facts.peer_url), StartJoiner()),
         waiting=Waiting("joining as a learner", WokenBy.TIMER, PROMOTE_SOON_S),
     )
+
+
+def _find_lone_mover(facts: Facts, view: ClusterView) -> str:
+    """Return the unit of the only member, if the list has it at another address than it shows.
+
+    Adopted data has the address of its former machine. A joiner keeps the addresses of its first
+    start, and would ask there for ever. A unit that leaves announces none any more.
+    """
+    if len(view.members) != 1:
+        return ""
+    (only,) = view.members
+    for peer in facts.peers:
+        is_its_unit = peer.unit in facts.units_alive and name_member(peer.unit) == only.name
+        if is_its_unit and peer.peer_url and peer.peer_url not in only.peer_urls:
+            return peer.unit
+    return ""
 
 
 def _replace_lost(member: MemberView) -> Plan:
