@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from etcdwire import messages as m
-from etcdwire.errors import Code
+from etcdwire.errors import AUTH_FAILED, AUTH_NOT_ENABLED, Code
+from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
 from kvclient import Client, RequestError
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.reader import Database
@@ -13,6 +14,7 @@ from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.source import database_bytes
 
 _KINDS = {"read": 0, "write": 1, "readwrite": 2}
+_AUTHENTICATE = b"/etcdserverpb.Auth/Authenticate"
 
 
 def has_changed(client: Client, auth: AuthState) -> bool:
@@ -28,7 +30,7 @@ def has_changed(client: Client, auth: AuthState) -> bool:
     else:
         return (status.enabled, status.revision) != (auth.enabled, auth.revision)
     client.log_in_again()
-    if bool(client.metadata()) != auth.enabled:
+    if _asks_for_users(client) != auth.enabled:
         return True
     users = {name: sorted(client.user_get(name)) for name in client.user_list()}
     if users != {name: sorted(user.roles) for name, user in auth.users.items()}:
@@ -42,6 +44,22 @@ def has_changed(client: Client, auth: AuthState) -> bool:
         for name, role in auth.roles.items()
     }
     return roles != ours
+
+
+def _asks_for_users(client: Client) -> bool:
+    """Whether auth is on in an etcd 3.4, which says so only to who logs in.
+
+    The user of a certificate never does. It asks for the user without a name, which cannot exist.
+    """
+    if client.metadata():
+        return True
+    try:
+        client.call(_AUTHENTICATE, AuthenticateRequest(), AuthenticateResponse)
+    except RequestError as error:
+        if error.message not in (AUTH_FAILED.message, AUTH_NOT_ENABLED.message):
+            raise
+        return error.message == AUTH_FAILED.message
+    return True
 
 
 def read_users(snapshot: Path) -> list[m.KeyValue]:
