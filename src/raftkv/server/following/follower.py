@@ -36,6 +36,7 @@ from raftkv.server.following.course import (
     is_no_successor,
     may_go_back,
 )
+from raftkv.server.following.download import Download
 from raftkv.server.following.former_data import keep_former_data
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, Proposals, ask_loop
 from raftkv.server.following.source import Source
@@ -73,7 +74,8 @@ class Follower(threading.Thread):
         super().__init__(name="raftkv-follow", daemon=True)
         self._host = host
         self._endpoints = ",".join(settings.endpoints)
-        self._spool = spool
+        self._folder = spool.parent
+        self._download = Download(spool)
         self._progress = progress
         self._is_over = threading.Event()
         self._source = Source(settings)
@@ -215,7 +217,7 @@ class Follower(threading.Thread):
 
     @contextmanager
     def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Iterator[Backlog]:
-        with Backlog(self._source.pin(header), start_revision, self._spool.parent) as backlog:
+        with Backlog(self._source.pin(header), start_revision, self._folder) as backlog:
             self._backlog = backlog
             try:
                 yield backlog
@@ -257,6 +259,7 @@ class Follower(threading.Thread):
 
     def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
+        self._download.demand_room()
         _LOG.info("copying %s: %s", self._endpoints, reason)
         self._progress.error = f"copying the primary: {reason}"
         with self._read_ahead(header, header.revision) as backlog:
@@ -284,18 +287,14 @@ class Follower(threading.Thread):
     def _load_copy(self, header: ResponseHeader, backlog: Backlog) -> int:
         """Read a snapshot first: what is here can be read until then. Returns its revision."""
         source, source_id = self._source.pin(header), header.cluster_id
-        try:
-            with closing(source.client):
-                source.save_snapshot(self._spool)
+        with closing(source.client), self._download.fetch(source.save_snapshot) as snapshot:
             self._demand_going_on(backlog)
             standing = ask_loop(self._host, self._look)
-            keep_former_data(self._host, standing, self._spool.parent, self._spool.stat().st_size)
+            keep_former_data(self._host, standing, self._folder, snapshot.stat().st_size)
             self._demand_going_on(backlog)
             state = self._begin(source_id)
             proposals = Proposals(self._host, term=self._term)
             copy = Copy(state.number, source_id, proposals.submit)
-            import_file(self._spool, copy)
+            import_file(snapshot, copy)
             copy.complete()
             return proposals.finish()[0]
-        finally:
-            self._spool.unlink(missing_ok=True)

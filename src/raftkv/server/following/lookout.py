@@ -25,6 +25,7 @@ from raftkv.replica.state.standby import (
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.calls import announce, read_status
 from raftkv.server.following.course import split_leases
+from raftkv.server.following.download import Download
 from raftkv.server.following.proposals import (
     LoopHost,
     NotAppliedError,
@@ -90,7 +91,7 @@ class Lookout(threading.Thread):
         self._host = host
         self.source = Source(settings)
         self._is_etcd = False
-        self._spool = spool
+        self._download = Download(spool)
         self._progress = progress
         self._is_over = threading.Event()
         self._rest_at_s = 0.0
@@ -178,9 +179,8 @@ class Lookout(threading.Thread):
         command.ended = sorted(here.leases.keys() - set(listed))
         if is_due:
             if has_changed(source.client, here.auth):
-                source.save_snapshot(self._spool)
-                command.users = read_users(self._spool)
-                self._spool.unlink()
+                with self._download.fetch(source.save_snapshot) as snapshot:
+                    command.users = read_users(snapshot)
             self._rest_at_s = time.monotonic() + REST_EVERY_S
         if command != StandbyCommand(StandbyOp.ROWS, here.number):
             self._ask_primary(here)  # another cluster may have answered since

@@ -1,0 +1,81 @@
+"""A snapshot of the primary on this member's disk, which may have no room for it."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from raftkv.disk_answers import RESERVE_BYTES, free_bytes, says_full
+from raftkv.server.following.proposals import NotAppliedError
+
+PAUSE_S: Final = 60.0
+PAUSE_MAX_S: Final = 600.0
+"""A quota may be raised, or the primary may shrink, and the free space says nothing of that."""
+NO_ROOM: Final = (
+    "the disk of {} has no room for a snapshot of the primary: free space there, or compact and "
+    "defragment the primary"
+)
+
+
+class Download:
+    """Fetches snapshots for one thread. One that did not fit is not asked for again at once: each
+    attempt costs the primary as much, and fills the disk of this member's log.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        clock: Callable[[], float] = time.monotonic,
+        measure_free: Callable[[Path], int] = free_bytes,
+    ) -> None:
+        self._path = path
+        self._clock = clock
+        self._measure_free = measure_free
+        self._pause_s = PAUSE_S
+        self._again_at_s = -math.inf
+        self._short_bytes = 0
+        """What was free for the last attempt that failed."""
+
+    def demand_room(self) -> None:
+        """Wait no longer once the disk has more room.
+
+        Raises:
+            NotAppliedError: there was none a while ago.
+        """
+        folder = self._path.parent
+        if self._clock() >= self._again_at_s:
+            return
+        # A member gives its reserve up on a full disk, and takes it again.
+        if self._measure_free(folder) <= self._short_bytes + RESERVE_BYTES:
+            raise NotAppliedError(NO_ROOM.format(folder))
+
+    @contextmanager
+    def fetch(self, save: Callable[[Path], None]) -> Iterator[Path]:
+        """The file that ``save`` writes; nothing stays of it.
+
+        Raises:
+            NotAppliedError: there is no room.
+        """
+        self.demand_room()
+        try:
+            self._save(save)
+            yield self._path
+        finally:
+            self._path.unlink(missing_ok=True)
+
+    def _save(self, save: Callable[[Path], None]) -> None:
+        folder = self._path.parent
+        before_bytes = self._measure_free(folder)
+        try:
+            save(self._path)
+        except OSError as error:
+            if not says_full(error):
+                raise
+            self._short_bytes, self._again_at_s = before_bytes, self._clock() + self._pause_s
+            self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+            raise NotAppliedError(NO_ROOM.format(folder)) from None
+        self._pause_s, self._again_at_s = PAUSE_S, -math.inf

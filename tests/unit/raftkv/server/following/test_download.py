@@ -1,0 +1,52 @@
+"""Snapshots of the primary on a disk without room."""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from raftkv.disk_answers import RESERVE_BYTES
+from raftkv.server.following.download import Download
+from raftkv.server.following.proposals import NotAppliedError
+
+
+@dataclass
+class Disk:
+    error: int
+    free_bytes: int = 0
+    now_s: float = 0
+    attempts: list[float] = field(default_factory=list)
+
+    def save(self, path: Path) -> None:
+        self.attempts.append(self.now_s)
+        path.write_bytes(b"some")
+        if self.error:
+            raise OSError(self.error, "refused")
+
+
+@pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])
+def test_it_is_fetched_ever_more_seldom_until_there_is_room(error: int, tmp_path: Path) -> None:
+    disk = Disk(error)
+    download = Download(tmp_path / "spool", lambda: disk.now_s, lambda _: disk.free_bytes)
+    while len(disk.attempts) < 7:
+        disk.now_s += 10
+        with pytest.raises(NotAppliedError, match="free space there"), download.fetch(disk.save):
+            pass
+        assert not list(tmp_path.iterdir())
+    assert [b - a for a, b in pairwise(disk.attempts)] == [60, 120, 240, 480, 600, 600]
+    disk.error, disk.free_bytes = 0, 2 * RESERVE_BYTES
+    with download.fetch(disk.save) as path:
+        assert path.read_bytes() == b"some"
+    assert not list(tmp_path.iterdir())
+
+
+def test_other_errors_stay_what_they_are(tmp_path: Path) -> None:
+    disk = Disk(errno.EIO)
+    download = Download(tmp_path / "spool", lambda: 0)
+    for _ in range(2):
+        with pytest.raises(OSError, match="refused"), download.fetch(disk.save):
+            pass
