@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.integration.daemon.test_standby import standby_command, wait_equal
-from tests.integration.daemon.test_standby_of_lost_primary import ROOT
+from raftkv.disk_answers import allocate, free_bytes
+from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_standby_of_lost_primary import ROOT, wait_told
 from tests.kit.authority import Authority
+from tests.kit.disks import small_disk
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
@@ -71,3 +74,64 @@ def test_a_standby_asks_for_users_when_its_primary_does(
         before = count_downloads(primary)
         wait_for(lambda: promote(standby) == 0, 20, "it takes over")
         assert count_downloads(primary) == before
+
+
+@pytest.mark.parametrize("engine", ENGINES[1:])
+def test_a_standby_says_that_it_may_not_ask_for_users(engine: str, tmp_path: Path) -> None:
+    """For a watch of an etcd the right to read is enough."""
+    (tmp_path / "password").write_text("secret")
+    flags = ("--follow-user=copier", f"--follow-password-file={tmp_path / 'password'}")
+    with Cluster(engine, tmp_path) as primary, primary.client(**ROOT) as source:
+        source.role_add("all")
+        source.role_grant_permission("all", "\0", "\0", "read")
+        for name in ("root", "copier", "leaver"):
+            source.user_add(name, "secret")
+            source.user_grant_role(name, "root")
+        source.user_grant_role("copier", "all")
+        source.auth_enable()
+        with (
+            standby_of(primary, tmp_path / "standby", 1, *flags) as standby,
+            primary.client(**ROOT) as root,
+        ):
+            wait_for(lambda: promote(standby, "--dry-run") == 0, 20, "it follows")
+            root.user_revoke_role("copier", "root")
+            root.user_delete("leaver")
+            with standby.client(**ROOT) as client:
+                wait_told(client, "compactions do not")
+                root.compact(root.put("a", "1"))
+                wait_equal(client, root)
+                root.user_grant_role("copier", "root")
+                wait_for(lambda: "leaver" not in client.user_list(), 20, "users follow again")
+                wait_for(lambda: "do not" not in str(client.status().errors), 20, "all is well")
+
+
+def test_a_standby_says_that_it_has_no_room_for_users_or_a_copy(tmp_path: Path) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        small_disk(tmp_path / "disk", size_mib=400) as disk,
+        standby_of(primary, disk / "standby") as standby,
+        standby.client() as client,
+    ):
+        for number in range(30):
+            source.put(f"k{number}", os.urandom(1 << 20))
+        wait_equal(client, source)
+        standby.members[0].stop()  # all is in its store
+        standby.start_members()
+        allocate(disk / "filler", free_bytes(disk) - (20 << 20))
+        before = count_downloads(primary)
+        source.user_add("ann", "hers")
+        wait_told(client, "has no room for a snapshot")
+        source.compact(source.put("a", "1"))
+        wait_equal(client, source)
+        assert count_downloads(primary) == before + 1
+        assert not list(disk.glob("standby/m0/member/spool-*"))
+        standby.kill()
+        source.compact([source.put("a", "2") for _ in range(5)][-1])
+        primary.kill()  # its feed has what is compacted
+        primary.start_members()
+        standby.start_members()
+        wait_told(client, "has no room for a snapshot")
+        (disk / "filler").unlink()
+        wait_equal(client, source)
+        assert client.user_list() == ("ann",)

@@ -141,7 +141,12 @@ class Lookout(threading.Thread):
             if not (is_whole or self._is_etcd) and time.monotonic() >= self._rest_at_s:
                 announce(source.client)  # not within a switch, while nobody takes writes
             with self._progress.turn:
-                self._bring_rest(is_whole=is_whole)
+                try:
+                    self._bring_rest(is_whole=is_whole)
+                except Exception as error:
+                    self._progress.note_rest(asked_at_s, str(error))
+                    raise
+                self._progress.note_rest(asked_at_s, "")
 
     def _may_bring(self, *, is_whole: bool) -> bool:
         """Whether the primary's users, leases and compactions belong to the keys that are here.
@@ -174,19 +179,24 @@ class Lookout(threading.Thread):
         is_due = is_whole or time.monotonic() >= self._rest_at_s
         listed = source.client.lease_list()
         asked = listed if is_whole else self._choose_leases(here, listed, is_due=is_due)
-        proposals = Proposals(self._host, term=here.term)
-        self._bring_leases(here, asked, proposals)
+        self._bring_leases(here, asked, Proposals(self._host, term=here.term))
         command.ended = sorted(here.leases.keys() - set(listed))
-        if is_due:
+        if command != StandbyCommand(StandbyOp.ROWS, here.number):
+            self._bring(here, command, is_whole=is_whole)
+        if is_due:  # last: users need the role root and room, and nothing is to wait for them
             if has_changed(source.client, here.auth):
                 with self._download.fetch(source.save_snapshot) as snapshot:
-                    command.users = read_users(snapshot)
+                    users = read_users(snapshot)
+                command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
+                self._bring(here, command, is_whole=is_whole)
             self._rest_at_s = time.monotonic() + REST_EVERY_S
-        if command != StandbyCommand(StandbyOp.ROWS, here.number):
-            self._ask_primary(here)  # another cluster may have answered since
-            if self._may_bring(is_whole=is_whole):
-                proposals.submit(encode_standby(command))
-                proposals.finish()
+
+    def _bring(self, here: _Here, command: StandbyCommand, *, is_whole: bool) -> None:
+        self._ask_primary(here)  # another cluster may have answered since
+        if self._may_bring(is_whole=is_whole):
+            proposals = Proposals(self._host, term=here.term)
+            proposals.submit(encode_standby(command))
+            proposals.finish()
 
     def _bring_leases(self, here: _Here, asked: Sequence[int], proposals: Proposals) -> None:
         """Replicate how long leases of the primary are granted for, as far as that is not here."""

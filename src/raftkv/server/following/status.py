@@ -10,6 +10,9 @@ from typing import Final
 
 SILENT_S: Final = 3.0
 """The primary is asked every second: after so long without an answer nobody knows whether all is here."""
+NEGLECT_S: Final = 5.0
+"""So long users, leases and compactions may fail to come, as while the primary elects a leader."""
+NEGLECTED: Final = "keys arrive, but users, leases or compactions do not: {}"
 SEEN_MAX: Final = 3600
 """Beyond so many looks the lag counts from the oldest of them."""
 
@@ -37,6 +40,10 @@ class Progress:
         """Leases that have the primary's time here; the first one was asked for the longest ago."""
         self.source_revision = 0
         """The primary's, when it was asked last."""
+        self._neglect = ""
+        """Why what no watch tells could not be brought at the last attempt."""
+        self._neglected_at_s = now_s
+        """When the first of the attempts began that have failed in a row."""
         self._seen: deque[tuple[float, int]] = deque(maxlen=SEEN_MAX)
         self._asked_at_s = now_s
         """When it was asked for the last answer."""
@@ -49,8 +56,19 @@ class Progress:
         return self.error or self.retirement
 
     def find_problem(self, now_s: float) -> str:
-        """The same, or why the primary answers no more: changes may still come, but no promotion works."""
-        return self.problem or (self.silence if self._is_silent(now_s) else "")
+        """The same, or why changes may still come but no promotion works: the primary answers no
+        more, or what no watch tells does not arrive.
+        """
+        if self.problem or self._is_silent(now_s):
+            return self.problem or self.silence
+        is_lasting = self._neglect and now_s - self._neglected_at_s > NEGLECT_S
+        return NEGLECTED.format(self._neglect) if is_lasting else ""
+
+    def note_rest(self, asked_at_s: float, problem: str) -> None:
+        """Why users, leases and compactions could not be brought; empty if they were."""
+        if not self._neglect:
+            self._neglected_at_s = asked_at_s
+        self._neglect = problem
 
     def _is_silent(self, now_s: float) -> bool:
         return not self.source_revision or now_s - self._asked_at_s > SILENT_S
