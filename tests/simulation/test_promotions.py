@@ -158,12 +158,16 @@ class PrimaryClient(Client):
         super().__init__("http://p")
         self.world = world
         self.standby = standby
+        self.switching: Progress | None = None
+        """That of the switch whose calls these are."""
         self.turn = standby.progress.turn
 
     def call(self, path: bytes, request: Message, response: type[R], **_: Any) -> R:
         world = self.world
         is_brought = path.startswith((b"/etcdserverpb.Lease/", b"/etcdserverpb.Auth/"))
         assert cast(Turn, self.turn).is_taken or not is_brought, "older answers may replace it"
+        if self.switching and path.endswith((b"/HandOver", b"/Alarm")):
+            assert not self.switching.is_doubted, "the primary may have another history"
         world.happen(self.standby)
         if world.is_etcd and path.startswith(SERVICE):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
@@ -223,6 +227,7 @@ class Standby:
     def begin(self) -> None:
         self.progress = Progress(self.world.now_s)
         self.progress.turn = cast(Any, Turn())
+        self.progress.is_doubted = True
         self.lookout = self.new_lookout()
 
     def regain(self) -> None:
@@ -245,6 +250,7 @@ class Standby:
             for command in course.take(self.world.primary.cluster_id, rows):
                 assert isinstance(self.cluster.apply(command), tuple)
             self.progress.compared_at_s = 0.0
+            self.progress.is_doubted &= not self.world.is_quiet and self.world.chance.random() < 0.7
 
     def look(self) -> None:
         """What the lookout's thread does every second."""
@@ -256,13 +262,16 @@ class Standby:
             leader = self.switching = self.leader
             has_retired = self.world.primary.machine.standby.phase == Phase.RETIRED
             hear = partial(self.hear, None if has_retired else self.progress)
-            made = Switch(cast(Any, leader), self.new_lookout(), self.progress, hear)
+            looking = self.new_lookout()
+            cast(PrimaryClient, looking.source.client).switching = self.progress
+            made = Switch(cast(Any, leader), looking, self.progress, hear)
             self.guard(made.run)
             if self.switching is leader:
                 self.switching = None
 
     def hear(self, progress: Progress | None, result: ApiError | float) -> None:
         """What is said of a promotion is true, unless another member went on with it."""
+        assert isinstance(result, float) or "AssertionError" not in result.message, result
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
         elif "could not finish" in result.message:
@@ -291,13 +300,13 @@ class World:
         """Who is at the primary's address for each of the next calls; the last one stays."""
         self.part = Following(cast(Any, self.primary), lambda: self.now_s)
         other = self.chance.choice([2, 3])  # founded with the default peer URL, both have one ID
+        self.is_quiet = False
         self.standbys = [Standby(self, 2, "a"), Standby(self, other, "b")]
         self.expected: dict[bytes, bytes] = {}
         """What all acknowledged writes make."""
         self.leases: dict[int, int] = {}
         """Seconds by lease that was granted."""
         self.count = 0
-        self.is_quiet = False
         self.depth = 0
         self.task: Task | None = None
         """The one that runs."""
@@ -629,6 +638,11 @@ def promote_in_any_term(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
+def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The primary is stopped before its rows are compared."""
+    monkeypatch.setattr(Switch, "_await_comparison", lambda _: None)
+
+
 @pytest.mark.parametrize(
     "plant",
     [
@@ -641,6 +655,7 @@ def promote_in_any_term(monkeypatch: pytest.MonkeyPatch) -> None:
         promote_a_full_standby,
         overlook_rivals,
         promote_in_any_term,
+        promote_in_doubt,
     ],
 )
 def test_planted_bugs_are_found(

@@ -460,3 +460,24 @@ def test_the_same_last_change_hides_no_other_history(
                 standby.start_members()
                 wait_equal(client, anew)
             assert client.get("secret") == b"new"
+
+
+def test_a_promotion_waits_for_the_comparison(tmp_path: Path) -> None:
+    """Only the hash tells both histories apart, and the promotion is asked for at once."""
+
+    def fill(client: Client, value: str) -> None:
+        client.put("kept", value)
+        client.put("heartbeat", "1")
+
+    with Cluster("raftkv", tmp_path) as primary, standby_of(primary, tmp_path / "s") as standby:
+        with primary.client() as source, standby.client() as client:
+            fill(source, "old")
+            wait_equal(client, source)
+        standby.kill()
+        lose_data(primary)
+        primary.start_members()
+        with primary.client() as anew, standby.client() as client:
+            fill(anew, "new")
+            standby.start_members()
+            wait_for(lambda: standby_command(standby, "promote") == 0, 30, "it takes over")
+            assert client.get("kept") == b"new"

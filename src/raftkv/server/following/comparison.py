@@ -25,6 +25,8 @@ PAUSE_S: Final = 0.2
 PAUSE_MAX_S: Final = 60.0
 REST_FACTOR: Final = 10
 """After an attempt that came to nothing it rests so many times as long as that took."""
+FUTILE_S: Final = 5.0
+"""No promotion waits for a longer rest: a primary may compact more often than it can be compared."""
 HASH_TIMEOUT_S: Final = 1800.0
 """The primary reads all its rows."""
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
@@ -62,6 +64,8 @@ class Comparison(threading.Thread):
                 _LOG.debug("comparing with the primary: %s", error)
                 self._source.recover(error)
                 pause_s, took_s = min(2 * pause_s, PAUSE_MAX_S), time.monotonic() - began_s
+                if max(pause_s, REST_FACTOR * took_s) > FUTILE_S and not self._is_over.is_set():
+                    self._progress.is_comparison_futile = True
                 continue
             if not self._is_over.is_set():
                 self._done(difference)

@@ -85,8 +85,7 @@ class Follower(threading.Thread):
         """The only one in which this attempt counts: a later leader has begun another one."""
         self._is_broken = False
         """Whether a command was lost: what follows on it would be refused."""
-        self._is_doubted = True
-        """Whether the primary may have been replaced since all rows were compared, or copied."""
+        progress.is_doubted = True
         self._differences: dict[int, str] = {}
         """What a comparison has found, by the number of the copy."""
 
@@ -120,7 +119,8 @@ class Follower(threading.Thread):
             except Exception as error:  # noqa: BLE001 - our bug: the member serves on
                 _LOG.exception("following failed")
                 self._note(f"{type(error).__name__}: {error}")
-            self._is_doubted |= not is_refused  # a login that ends breaks no connection
+            if not is_refused:  # a login that ends breaks no connection
+                self._progress.is_doubted, self._progress.is_comparison_futile = True, False
             if self._host.machine.kv.revision != before:
                 pause_s = PAUSE_S
             self._is_over.wait(pause_s)
@@ -169,7 +169,7 @@ class Follower(threading.Thread):
         done = partial(self._end_doubt, number)
         comparison = Comparison(self._host, source.pin(header), self._progress, done)
         with self._read_ahead(header, course.start_revision) as backlog:
-            if self._is_doubted:
+            if self._progress.is_doubted:
                 comparison.start()
             try:
                 self._take(course, backlog)
@@ -178,11 +178,12 @@ class Follower(threading.Thread):
 
     def _end_doubt(self, number: int, difference: str) -> None:
         """On the thread that has compared."""
-        self._is_doubted = False
-        if difference:
+        if difference:  # the doubt ends with the copy
             self._differences = {number: difference}
             self._note(difference)
             self._break()
+        else:
+            self._progress.is_doubted = False
 
     def _note_endpoints(self, state: StandbyState) -> None:
         """Replicate where the primary is reached, if that has changed: ``find_loss`` asks for it."""
@@ -267,7 +268,7 @@ class Follower(threading.Thread):
             if revision < header.revision:
                 raise NotAppliedError("the snapshot is of a member that lags")
             _LOG.info("copied the primary up to revision %d", revision)
-            self._is_doubted = False
+            self._progress.is_doubted = False
             standing = ask_loop(self._host, self._look)
             course = Course(
                 standing, self._source.read_header(), self._source.has_compacted, self._endpoints

@@ -33,6 +33,10 @@ class Progress:
         """Ends the connection over which changes are taken: the next one compares both histories."""
         self.compared_at_s = math.inf
         """From then on the primary counts as one that has the history that is here."""
+        self.is_doubted = False
+        """Whether the primary may have been replaced since all rows were compared, or copied."""
+        self.is_comparison_futile = False
+        """Whether attempts to end that doubt come to nothing, so that no promotion waits for them."""
         self.turn = threading.Lock()
         """Of who brings what no watch tells, from asking until it is replicated: older answers never
         replace newer ones."""

@@ -32,6 +32,7 @@ from raftkv.server.following.status import Progress
 
 CATCH_UP_S: Final = 15.0
 """Less than a primary waits before it goes on by itself."""
+COMPARISON_S: Final = 10.0
 READY_S: Final = 0.5
 """The primary is stopped once all that it had at a time was here so much later."""
 LOOK_EVERY_S: Final = 0.005
@@ -46,6 +47,9 @@ FULL: Final = (
 DAMAGED: Final = (
     "this standby would take no writes, as the data of a member was found damaged (alarm CORRUPT): "
     "replace that member, then end the alarm"
+)
+COMPARING: Final = (
+    "after a break this standby is still comparing its data with the primary's: try again in a while"
 )
 CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by force"
 _LOG: Final = logging.getLogger("raftkv.following")
@@ -160,8 +164,7 @@ class Switch(threading.Thread):
         Raises:
             NotAppliedError: the standby does not keep up.
         """
-        if self._progress.error:
-            raise NotAppliedError(self._progress.error)
+        self._await_comparison()
         self._demand_room()
         self._lookout.look(is_whole=True)
         if self._has_taken_over():
@@ -182,6 +185,22 @@ class Switch(threading.Thread):
                 ) from None
             if time.monotonic() - began <= READY_S:
                 return
+
+    def _await_comparison(self) -> None:
+        """Let no primary retire that has another history than the one that is here.
+
+        Raises:
+            NotAppliedError: it has, it is not followed, or that is not known yet.
+        """
+        progress, deadline = self._progress, time.monotonic() + COMPARISON_S
+        while not progress.error:
+            is_open = progress.is_doubted and not progress.is_comparison_futile
+            if not is_open or self._has_taken_over():
+                return
+            if progress.retirement or time.monotonic() > deadline:
+                raise NotAppliedError(progress.retirement or COMPARING)
+            time.sleep(LOOK_EVERY_S)
+        raise NotAppliedError(progress.error)
 
     def _has_taken_over(self) -> bool:
         """Whether a look has completed what a leader before had begun."""
