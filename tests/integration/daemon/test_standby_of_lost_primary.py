@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import shutil
 import threading
 from collections.abc import Iterator
@@ -13,12 +14,13 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire.messages import PutRequest, RequestOp, TxnRequest
 from kvclient import Client, RequestError
 from kvclient.archive.folder import list_spans
 from kvclient.archive.phases import read_part
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_archive import start_archive
-from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_standby import copies_of, standby_command, standby_of, wait_equal
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports
 from tests.kit.switchboard import Switchboard
@@ -432,14 +434,12 @@ def test_a_promotion_during_a_download_keeps_no_snapshot(tmp_path: Path) -> None
         assert not list(member.glob("before-copy-*"))
 
 
-@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd")])
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
 @pytest.mark.parametrize(("old_compaction", "new_compaction"), [(0, 0), (4, 6), (6, 4)])
 def test_the_same_last_change_hides_no_other_history(
     engine: str, old_compaction: int, new_compaction: int, tmp_path: Path
 ) -> None:
     """The primary loses its data while the standby is away, and a script fills it again."""
-    if engine == "etcd" and old_compaction <= new_compaction:
-        pytest.skip("only a hash would tell, for which an etcd is not asked")
 
     def set_up(client: Client, secret: str, compaction: int) -> None:
         client.put("secret", secret)
@@ -481,3 +481,28 @@ def test_a_promotion_waits_for_the_comparison(tmp_path: Path) -> None:
             standby.start_members()
             wait_for(lambda: standby_command(standby, "promote") == 0, 30, "it takes over")
             assert client.get("kept") == b"new"
+
+
+@pytest.mark.parametrize("engine", [engine("etcd"), engine("newest")])
+def test_equal_keys_are_not_copied_again(engine: str, tmp_path: Path) -> None:
+    """Several pages of them, of which some are deleted, after random changes and compactions."""
+    chance = random.Random(1)
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        for _ in range(3):
+            for _ in range(20):
+                lease = chance.choice([0, source.lease_grant(900).lease_id])
+                keys = [b"%d" % number for number in chance.sample(range(4000), 100)]
+                puts = [PutRequest(key, key[: chance.randrange(3)], lease) for key in keys]
+                source.txn(TxnRequest(success=[RequestOp(request_put=put) for put in puts]))
+            source.delete_prefix(str(chance.randrange(1, 4)))
+            wait_equal(client, source)
+            source.compact(source.status().revision - chance.randrange(3))
+            standby.kill()
+            standby.start_members()
+            assert standby_command(standby, "promote", "--dry-run") == 0
+        assert copies_of(standby) == 1

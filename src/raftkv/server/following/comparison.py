@@ -9,11 +9,14 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import zip_longest
 from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.errors import ApiError
+from etcdwire.protobuf import decode
 from kvclient import KvClientError
 from raftkv.server.following.calls import read_status
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
@@ -29,6 +32,10 @@ FUTILE_S: Final = 5.0
 """No promotion waits for a longer rest: a primary may compact more often than it can be compared."""
 HASH_TIMEOUT_S: Final = 1800.0
 """The primary reads all its rows."""
+READ_BYTES_MAX: Final = 32 << 20
+"""A larger etcd is not read: for each page it counts all keys that follow."""
+PAGE_KEYS: Final = 1000
+_ALL: Final = b"\0"
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
 _LOG: Final = logging.getLogger("raftkv.following")
 
@@ -83,7 +90,7 @@ class Comparison(threading.Thread):
         if compacted > 1 and not source.has_compacted(compacted - 1):
             return f"the primary still has revision {compacted - 1}, which is compacted here"
         if read_status(source.client) is None:
-            return ""  # an etcd may take no writes while it hashes
+            return self._compare_keys()  # an etcd may take no writes while it hashes
         if source.find_compacted(compacted) > compacted:
             raise NotAppliedError("a compaction is not here yet")
         ours = self._hash_here()
@@ -94,6 +101,46 @@ class Comparison(threading.Thread):
         if theirs.hash == ours.value:
             return ""
         return f"the primary has another history up to revision {ours.revision}"
+
+    def _compare_keys(self) -> str:
+        """The same by reading all keys of the present revision, if the primary is small."""
+        if self._source.client.status().db_size_in_use_bytes > READ_BYTES_MAX:
+            return ""
+        revision = ask_loop(self._host, lambda: self._host.machine.kv.revision)
+        pairs = zip_longest(self._read_here(revision), self._read_there(revision))
+        if all(ours == theirs for ours, theirs in pairs):
+            return ""
+        return f"the primary has other keys at revision {revision}"
+
+    def _read_there(self, revision: int) -> Iterator[m.KeyValue]:
+        key = _ALL
+        while True:
+            page = self._source.client.range(m.RangeRequest(key, _ALL, PAGE_KEYS, revision))
+            yield from page.kvs
+            if not page.more:
+                return
+            key = page.kvs[-1].key + b"\0"
+
+    def _read_here(self, revision: int) -> Iterator[m.KeyValue]:
+        def read_page(first: bytes) -> tuple[list[tuple[bytes, int]], list[bytes]] | None:
+            kv = self._host.machine.kv
+            try:
+                kv.check_revision(revision)
+            except ApiError:
+                return None
+            found = list(kv.visible_from(first, _ALL, revision, PAGE_KEYS))
+            return found, kv.rows([row_id for _, row_id in found if row_id])
+
+        key = _ALL
+        while True:
+            page = ask_loop(self._host, partial(read_page, key))
+            if page is None or self._is_over.is_set():
+                raise NotAppliedError("the rows here have changed, or it was stopped")
+            found, rows = page
+            if not found:
+                return
+            yield from (decode(m.KeyValue, row) for row in rows)
+            key = found[-1][0] + b"\0"
 
     def _hash_here(self) -> KeyValueHash:
         """``HashKV`` of the present revision, one slice in each turn of the loop."""
