@@ -18,6 +18,7 @@ from kvclient import Client
 from kvclient.archive.collector import Collector
 from kvclient.archive.folder import drop_partial, read_end, write_segment
 from kvclient.archive.following import Following, look_at_any
+from kvclient.archive.recognition import demand_same_keys
 from kvclient.archive.verification import verify
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -178,6 +179,7 @@ def _begin(client: Client, folder: Path, revision: int) -> Collector:
         collector = Collector(last.last + 1, last.cluster_id, last.last_second)
         collector.newest = newest
     collector.see(cluster_id, look)
+    demand_same_keys(client, folder)
     return collector
 
 

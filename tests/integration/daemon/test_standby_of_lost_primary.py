@@ -16,10 +16,11 @@ import pytest
 
 from etcdwire.messages import PutRequest, RequestOp, TxnRequest
 from kvclient import Client, RequestError
+from kvclient.archive.chain import find_end
 from kvclient.archive.folder import list_spans
 from kvclient.archive.phases import read_part
 from raftkvctl.__main__ import run
-from tests.integration.daemon.test_archive import start_archive
+from tests.integration.daemon.test_archive import start_archive, stop_archive
 from tests.integration.daemon.test_standby import copies_of, standby_command, standby_of, wait_equal
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports
@@ -506,3 +507,29 @@ def test_equal_keys_are_not_copied_again(engine: str, tmp_path: Path) -> None:
             standby.start_members()
             assert standby_command(standby, "promote", "--dry-run") == 0
         assert copies_of(standby) == 1
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+def test_the_same_last_change_hides_no_other_history_from_an_archive(
+    engine: str, tmp_path: Path
+) -> None:
+    def fill(secret: str) -> None:
+        with primary.client() as client:
+            client.put("secret", secret)
+            for _ in range(9):
+                client.put("heartbeat", "1")
+
+    changes = tmp_path / "changes"
+    with Cluster(engine, tmp_path) as primary:
+        archiver = start_archive(primary.endpoints, changes)
+        try:
+            fill("old")
+            wait_for(lambda: find_end(list_spans(changes)) == 11, 20, "it has archived")
+        finally:
+            stop_archive(archiver)
+        stop_archive(start_archive(primary.endpoints, changes))
+        lose_data(primary)
+        primary.start_members()
+        fill("new")
+        with pytest.raises(AssertionError, match="other keys at revision 11 than the archive"):
+            stop_archive(start_archive(primary.endpoints, changes))

@@ -1,0 +1,74 @@
+"""Whether a cluster has the history that a folder ends with.
+
+The last revision alone does not tell: a heartbeat, or the last step of a script, is the same in a
+cluster that was restored and written again. The keys that were written before it differ.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdwire import messages as m
+from etcdwire.changes.rows import is_of_no_key, key_of, revision_of
+from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
+from etcdwire.protobuf import decode
+from kvclient.archive.collector import REMEDY
+from kvclient.archive.errors import DivergedError
+from kvclient.archive.folder import list_spans
+from kvclient.errors import RequestError
+
+if TYPE_CHECKING:
+    from kvclient.client import Client
+
+KEYS_MAX: Final = 256
+"""Each is a call."""
+SEGMENTS_MAX: Final = 1000
+READ_BYTES_MAX: Final = 16 << 20
+"""Of rows: no further segment is read once there were so many."""
+
+
+def read_newest_keys(folder: Path) -> tuple[int, dict[bytes, m.KeyValue | None]]:
+    """The last revision, and what the keys that were written last are there; None if deleted.
+
+    Nothing before a gap or a damaged segment counts: it may have been changed within that.
+    """
+    spans = sorted(list_spans(folder), key=lambda span: span.last, reverse=True)[:SEGMENTS_MAX]
+    last = end = spans[0].last if spans else 0
+    keys: dict[bytes, m.KeyValue | None] = {}
+    size = 0
+    for span in spans:
+        if span.last < end or size >= READ_BYTES_MAX:
+            break
+        try:
+            rows = list(decode_segment((folder / name_segment(*span)).read_bytes()).rows())
+        except (SegmentError, FileNotFoundError):
+            break
+        for row in reversed(rows):
+            size += len(row[1])
+            if revision_of(row) > end or is_of_no_key(row[1]) or (key := key_of(row[1])) in keys:
+                continue
+            keys[key] = None if row[0] & 1 else decode(m.KeyValue, row[1])
+            if len(keys) == KEYS_MAX:
+                return last, keys
+        end = min(end, span.first - 1)
+    return last, keys
+
+
+def demand_same_keys(client: Client, folder: Path) -> None:
+    """Compare the keys that were archived last with the cluster's, if it still has that revision.
+
+    Raises:
+        DivergedError: one differs.
+        Unavailable: the cluster does not answer.
+    """
+    last, keys = read_newest_keys(folder)
+    for key, row in keys.items():
+        try:
+            found = client.range(m.RangeRequest(key, revision=last)).kvs
+        except RequestError:
+            return  # compacted, retired or not allowed: who follows it hears of that
+        if found != ([row] if row else []):
+            raise DivergedError(
+                f"the cluster has other keys at revision {last} than the archive: {REMEDY}"
+            )
