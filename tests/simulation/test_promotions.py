@@ -250,7 +250,9 @@ class Standby:
             for command in course.take(self.world.primary.cluster_id, rows):
                 assert isinstance(self.cluster.apply(command), tuple)
             self.progress.compared_at_s = 0.0
-            self.progress.is_doubted &= not self.world.is_quiet and self.world.chance.random() < 0.7
+            self.progress.is_doubted &= (
+                not self.world.is_quiet and self.world.chance.random() < 0.7
+            )
 
     def look(self) -> None:
         """What the lookout's thread does every second."""

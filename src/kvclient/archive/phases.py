@@ -1,10 +1,11 @@
-"""What an archiver asks of a cluster that takes no writes: a standby, or a primary that has retired."""
+"""What archivers and standbys ask of a cluster that may take no writes: it follows, or has retired."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from etcdwire.errors import Code
 from etcdwire.own_services import standby as m
 from kvclient.errors import RequestError
 from kvclient.methods.lease_times import read_lease_times
@@ -16,11 +17,21 @@ GUESSED_S: Final = 60
 """What a standby says of a lease that it has seen on a key, until its primary has told it more."""
 
 
-def read_part(client: Client) -> m.StandbyStatusResponse:
-    """Whether a cluster follows or has retired; no phase where it does not say, as etcd."""
+def read_status(client: Client) -> m.StandbyStatusResponse | None:
+    """What a cluster says of its part; None for an etcd."""
     path, request = m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest()
     try:
         return client.call(path, request, m.StandbyStatusResponse)
+    except RequestError as error:
+        if error.code != Code.UNIMPLEMENTED:
+            raise
+        return None
+
+
+def read_part(client: Client) -> m.StandbyStatusResponse:
+    """Whether a cluster follows or has retired; no phase where it does not say, as etcd."""
+    try:
+        return read_status(client) or m.StandbyStatusResponse()
     except RequestError:
         return m.StandbyStatusResponse()
 

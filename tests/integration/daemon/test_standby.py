@@ -23,8 +23,9 @@ from etcdwire.messages import (
 )
 from etcdwire.own_services import standby as api
 from kvclient import Client, CompactedError, KvClientError, RequestError, Unavailable, Watch
+from kvclient.archive.phases import read_status
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.server.following.calls import read_status, takes_writes
+from raftkv.server.following.calls import takes_writes
 from raftkvctl.__main__ import run
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, free_ports

@@ -21,7 +21,12 @@ from kvclient.archive.folder import list_spans
 from kvclient.archive.phases import read_part
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_archive import start_archive, stop_archive
-from tests.integration.daemon.test_standby import copies_of, standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_standby import (
+    copies_of,
+    standby_command,
+    standby_of,
+    wait_equal,
+)
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports
 from tests.kit.switchboard import Switchboard

@@ -6,10 +6,11 @@ import contextlib
 import time
 from typing import Final, TypeVar
 
-from etcdwire.errors import NOT_CAPABLE, Code
+from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
-from kvclient import Client, KvClientError, RequestError
+from kvclient import Client, KvClientError
+from kvclient.archive.phases import read_status
 
 RETRY_S: Final = 0.2
 ANNOUNCE_S: Final = 1.0
@@ -17,17 +18,6 @@ ANNOUNCE_S: Final = 1.0
 PREPARED_S: Final = 5.0
 """Within some election timeouts a cluster's leader raises its level."""
 _Answer = TypeVar("_Answer", bound=Message)
-
-
-def read_status(client: Client) -> m.StandbyStatusResponse | None:
-    """What a cluster says of its part; None for an etcd."""
-    path, request = m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest()
-    try:
-        return client.call(path, request, m.StandbyStatusResponse)
-    except RequestError as error:
-        if error.code != Code.UNIMPLEMENTED:
-            raise
-        return None
 
 
 def announce(client: Client) -> None:

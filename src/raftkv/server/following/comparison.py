@@ -18,7 +18,7 @@ from etcdwire import messages as m
 from etcdwire.errors import ApiError
 from etcdwire.protobuf import decode
 from kvclient import KvClientError
-from raftkv.server.following.calls import read_status
+from kvclient.archive.phases import read_status
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress

@@ -15,6 +15,7 @@ from typing import Final
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError, RequestError
+from kvclient.archive.phases import read_status
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import (
@@ -25,7 +26,7 @@ from raftkv.replica.state.standby import (
     encode_standby,
 )
 from raftkv.server.following.backlog import Backlog
-from raftkv.server.following.calls import read_status, takes_writes
+from raftkv.server.following.calls import takes_writes
 from raftkv.server.following.comparison import Comparison
 from raftkv.server.following.course import (
     Copy,

@@ -12,6 +12,7 @@ from typing import Final
 from etcdwire.data_classes import frozen
 from etcdwire.messages import ResponseHeader
 from kvclient import KvClientError
+from kvclient.archive.phases import read_status
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.lease.lessor import UNKNOWN_TTL_S
@@ -23,7 +24,7 @@ from raftkv.replica.state.standby import (
     encode_standby,
 )
 from raftkv.server.following import etcd_stop
-from raftkv.server.following.calls import announce, read_status
+from raftkv.server.following.calls import announce
 from raftkv.server.following.course import split_leases
 from raftkv.server.following.download import Download
 from raftkv.server.following.proposals import (

@@ -23,12 +23,12 @@ from kvclient import (
     Unavailable,
 )
 from kvclient.archive.changes import pull_changes
+from kvclient.archive.phases import read_status
 from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
 from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor
 from raftkv.server.following import etcd_stop
-from raftkv.server.following.calls import read_status
 from raftkv.server.following.course import NewCopyNeeded
 from raftkv.server.settings.following import FollowSettings
 from raftkv.snapshot.source import check_hash

@@ -16,9 +16,9 @@ from typing import Final
 from etcdwire.errors import ApiError, Code, RequestError
 from kvclient import KvClientError, Unavailable
 from kvclient import RequestError as Refused
+from kvclient.archive.phases import read_status
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.following.calls import read_status
 from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
@@ -48,9 +48,7 @@ DAMAGED: Final = (
     "this standby would take no writes, as the data of a member was found damaged (alarm CORRUPT): "
     "replace that member, then end the alarm"
 )
-COMPARING: Final = (
-    "after a break this standby is still comparing its data with the primary's: try again in a while"
-)
+COMPARING: Final = "after a break this standby is still comparing its data with the primary's: try again in a while"
 CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by force"
 _LOG: Final = logging.getLogger("raftkv.following")
 
