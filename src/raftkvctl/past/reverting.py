@@ -13,7 +13,7 @@ from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.data_classes import changeable
-from etcdwire.errors import Code
+from etcdwire.errors import REQUEST_TOO_LARGE, Code
 from kvclient import Client, KvClientError, RequestError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -37,6 +37,7 @@ from raftkvctl.progress import with_progress
 
 LISTED_MAX: Final = 20
 """More keys than these are listed with ``--verbose`` only."""
+_TOO_LARGE: Final = (REQUEST_TOO_LARGE.message, "received message larger than max")
 
 
 def add_commands(
@@ -198,6 +199,8 @@ class Revert:
             try:
                 answer = self.client.txn(build_txn(changes, old))
             except RequestError as error:
+                if any(text in error.message for text in _TOO_LARGE):
+                    return self._write_apart(changes, old)
                 if error.code != Code.NOT_FOUND or not self._drop_ended_leases(old.values()):
                     raise
                 continue  # a lease has ended since the old rows were read
@@ -206,6 +209,14 @@ class Revert:
             for key in find_overtaken(changes, answer):
                 self._leave(key, "it was changed meanwhile")
         return 0
+
+    def _write_apart(self, changes: Sequence[Change], old: Mapping[bytes, m.KeyValue]) -> int:
+        """Write in halves what the server finds too large; a put alone was smaller than this is."""
+        if len(changes) == 1:
+            self._leave(changes[0].key, "a transaction with it is larger than --max-request-bytes")
+            return 0
+        half = len(changes) // 2
+        return sum(self._write_together(part, old) for part in (changes[:half], changes[half:]))
 
     def _parts(self, changes: Iterable[Change]) -> Iterator[list[Change]]:
         remaining = iter(changes)

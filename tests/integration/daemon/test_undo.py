@@ -325,3 +325,19 @@ def test_a_cluster_without_any_change_has_no_history(
     with Cluster(engine, tmp_path) as empty:
         assert run(["--endpoints", empty.endpoints[0], "history", "a"]) == 0
     assert not capsys.readouterr().out
+
+
+@pytest.mark.parametrize("kind", [engine("raftkv"), engine("etcd"), engine("newest")])
+def test_what_is_too_large_keeps_no_other_key_from_going_back(
+    kind: str, tmp_path: Path, capsys: Output
+) -> None:
+    flags = ("--max-request-bytes=20000",)
+    with Cluster(kind, tmp_path, flags=flags) as cluster, cluster.client() as client:
+        client.put("a" * 3000, "x" * 15_000)
+        last = [client.put(f"b{number}", "x" * 9000) for number in range(100)][-1]
+        before = state_of(client, "b")
+        client.delete_prefix("")
+        words = ["revert", "", "--prefix", f"--to-revision={last}", "--yes"]
+        assert run(["--endpoints", cluster.endpoints[0], *words]) == 1
+        assert "larger than --max-request-bytes" in capsys.readouterr().err
+        assert state_of(client, "") == before
