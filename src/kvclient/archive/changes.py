@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdwire.changes.rows import Row, decode_rows, revision_of
 from etcdwire.own_services.standby import SERVICE, ChangesRequest, ChangesResponse
 from etcdwire.protobuf import decode, encode
-from kvclient.errors import Unavailable
+from kvclient.errors import RequestError, Unavailable
 
 if TYPE_CHECKING:
     from kvclient.client import Client
@@ -35,11 +36,7 @@ def pull_changes(
     copy_number = 0
     try:
         while True:
-            request = encode(ChangesRequest(start_revision))
-            body = connection.unary(
-                SERVICE + b"Changes", request, ANSWER_S, client.metadata(), whole_s=WHOLE_ANSWER_S
-            )
-            answer = decode(ChangesResponse, body)
+            answer = _ask(client, connection, start_revision)
             if copy_number and answer.copy_number not in (0, copy_number):
                 raise Unavailable("the standby made a new copy", connection.endpoint)
             copy_number = answer.copy_number or copy_number
@@ -49,3 +46,17 @@ def pull_changes(
             yield answer.header.cluster_id if answer.header is not None else 0, rows
     finally:
         connection.close()
+
+
+def _ask(client: Client, connection: Connection, start_revision: int) -> ChangesResponse:
+    """The next changes, if need be after a new login: a standby's copy may outlast any token."""
+    request = encode(ChangesRequest(start_revision))
+    ask = partial(connection.unary, SERVICE + b"Changes", request, ANSWER_S)
+    metadata = client.metadata()
+    try:
+        body = ask(metadata, whole_s=WHOLE_ANSWER_S)
+    except RequestError as error:
+        if not client.needs_login(error, metadata):
+            raise
+        body = ask(client.metadata(), whole_s=WHOLE_ANSWER_S)
+    return decode(ChangesResponse, body)

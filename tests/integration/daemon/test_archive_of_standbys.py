@@ -69,7 +69,7 @@ def test_the_last_changes_of_a_retired_primary_are_kept(
 def test_a_watch_that_is_behind_at_a_retirement_hides_no_changes(
     user: str, tmp_path: Path
 ) -> None:
-    """An archiver watches without the role root, and after its login has ended once."""
+    """An archiver watches if it has not the role root, or had not at its start."""
     changes = tmp_path / "changes"
     with guarded_pair("raftkv", tmp_path) as (primary, standby), primary.client(**ROOT) as source:
         source.user_add("reader", "secret")
@@ -78,11 +78,11 @@ def test_a_watch_that_is_behind_at_a_retirement_hides_no_changes(
         as_root = ["--user=root:secret", "--endpoints"]
         grant = ["role", "grant-permission", "reader", "read", "", "--prefix"]
         assert run([*as_root, primary.endpoints[0], *grant]) == 0
-        archiver = start_archive(primary.endpoints, changes, f"--user={user}:secret")
+        archiver = start_archive(primary.endpoints, changes, "--user=reader:secret")
         try:
             source.put("a", "2")
             wait_for(lambda: list_spans(changes), 20, "it has archived")
-            source.user_change_password("root", "secret")
+            source.user_grant_role("reader", user)
             watchers = partial(primary.members[0].read_metric, "etcd_debugging_mvcc_watcher_total")
             wait_for(watchers, 20, "it watches")
             archiver.send_signal(signal.SIGSTOP)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 
+from kvclient.archive.changes import pull_changes
 from raftkv.disk_answers import allocate, free_bytes
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import ROOT, wait_told
@@ -135,3 +136,22 @@ def test_a_standby_says_that_it_has_no_room_for_users_or_a_copy(tmp_path: Path) 
         (disk / "filler").unlink()
         wait_equal(client, source)
         assert client.user_list() == ("ann",)
+
+
+def test_a_copy_outlasts_the_standby_s_token(tmp_path: Path) -> None:
+    """Changes are read while it is made. A JWT ends however often it is used."""
+    (tmp_path / "password").write_text("secret")
+    (tmp_path / "key").write_text("k" * 32)
+    tokens = f"--auth-token=jwt,priv-key={tmp_path / 'key'},sign-method=HS256,ttl=3s"
+    flags = ("--follow-user=root", f"--follow-password-file={tmp_path / 'password'}")
+    with Cluster("raftkv", tmp_path, flags=(tokens,)) as primary, primary.client(**ROOT) as source:
+        source.user_add("root", "secret")
+        source.user_grant_role("root", "root")
+        source.auth_enable()
+        with (
+            standby_of(primary, tmp_path / "standby", 1, *flags) as standby,
+            closing(pull_changes(source, 2)) as answers,
+        ):
+            for _ in range(6):  # each after a second
+                assert not next(answers)[1]
+            assert "invalid auth token" not in standby.members[0].log.read_text()
