@@ -13,8 +13,6 @@ from etcdwire import messages as m
 from etcdwire.changes.rows import is_of_no_key, key_of, revision_of
 from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.protobuf import decode
-from kvclient.archive.collector import REMEDY
-from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import list_spans
 from kvclient.errors import RequestError
 
@@ -55,11 +53,10 @@ def read_newest_keys(folder: Path) -> tuple[int, dict[bytes, m.KeyValue | None]]
     return last, keys
 
 
-def demand_same_keys(client: Client, folder: Path) -> None:
-    """Compare the keys that were archived last with the cluster's, if it still has that revision.
+def has_other_keys(client: Client, folder: Path) -> bool:
+    """Whether one of the keys that were archived last differs, if the cluster still has that revision.
 
     Raises:
-        DivergedError: one differs.
         Unavailable: the cluster does not answer.
     """
     last, keys = read_newest_keys(folder)
@@ -67,8 +64,7 @@ def demand_same_keys(client: Client, folder: Path) -> None:
         try:
             found = client.range(m.RangeRequest(key, revision=last)).kvs
         except RequestError:
-            return  # compacted, retired or not allowed: who follows it hears of that
+            return False  # compacted, retired or not allowed: who reads on hears of that
         if found != ([row] if row else []):
-            raise DivergedError(
-                f"the cluster has other keys at revision {last} than the archive: {REMEDY}"
-            )
+            return True
+    return False

@@ -15,10 +15,11 @@ from typing import Final
 
 from etcdwire.changes.segments import Span
 from kvclient import Client
-from kvclient.archive.collector import Collector
+from kvclient.archive.collector import REMEDY, Collector
+from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, read_end, write_segment
 from kvclient.archive.following import Following, look_at_any
-from kvclient.archive.recognition import demand_same_keys
+from kvclient.archive.recognition import has_other_keys
 from kvclient.archive.verification import verify
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -179,7 +180,8 @@ def _begin(client: Client, folder: Path, revision: int) -> Collector:
         collector = Collector(last.last + 1, last.cluster_id, last.last_second)
         collector.newest = newest
     collector.see(cluster_id, look)
-    demand_same_keys(client, folder)
+    if has_other_keys(client, folder):
+        raise DivergedError(f"the cluster has other keys than the end of the archive: {REMEDY}")
     return collector
 
 

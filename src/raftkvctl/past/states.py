@@ -17,6 +17,7 @@ from kvclient import Client, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_begin
 from kvclient.archive.folder import History, list_spans
+from kvclient.archive.recognition import has_other_keys
 from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
 from raftkvctl.past.archived import Continuation
 from raftkvctl.past.difference import TXN_BYTES_MAX
@@ -177,7 +178,7 @@ def demand_same(
         if has_id and error.code == Code.PERMISSION_DENIED:
             return  # who may read some keys only cannot compare others
         raise
-    if is_behind or here != newest or not (newest or has_id):
+    if is_behind or here != newest or not (newest or has_id) or has_other_keys(client, folder):
         whose = (
             f"{folder} is of this cluster before it was restored, or began again"
             if has_id

@@ -6,7 +6,7 @@ import os
 import random
 import shutil
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count
@@ -518,9 +518,10 @@ def test_equal_keys_are_not_copied_again(engine: str, tmp_path: Path) -> None:
 def test_the_same_last_change_hides_no_other_history_from_an_archive(
     engine: str, tmp_path: Path
 ) -> None:
-    def fill(secret: str) -> None:
+    def fill(secret: str, wait: Callable[[], object] = lambda: None) -> None:
         with primary.client() as client:
             client.put("secret", secret)
+            wait()
             for _ in range(9):
                 client.put("heartbeat", "1")
 
@@ -528,7 +529,7 @@ def test_the_same_last_change_hides_no_other_history_from_an_archive(
     with Cluster(engine, tmp_path) as primary:
         archiver = start_archive(primary.endpoints, changes)
         try:
-            fill("old")
+            fill("old", lambda: wait_for(lambda: list_spans(changes), 20, "a segment ends"))
             wait_for(lambda: find_end(list_spans(changes)) == 11, 20, "it has archived")
         finally:
             stop_archive(archiver)
@@ -536,5 +537,10 @@ def test_the_same_last_change_hides_no_other_history_from_an_archive(
         lose_data(primary)
         primary.start_members()
         fill("new")
-        with pytest.raises(AssertionError, match="other keys at revision 11 than the archive"):
+        with pytest.raises(AssertionError, match="other keys than the end of the archive"):
             stop_archive(start_archive(primary.endpoints, changes))
+        with primary.client() as client:
+            client.compact(11)
+            words = ["revert", "secret", "--to-revision=2", f"--changes={changes}", "--yes"]
+            assert run(["--endpoints", primary.endpoints[0], *words]) == 1
+            assert client.get("secret") == b"new"
