@@ -440,7 +440,9 @@ def _look_at_processor(
 ) -> Iterator[Found]:
     late = f"requests waited up to {sample.lag_us / 1000:.0f} ms"
     new_watchers = sample.watchers - (former.watchers if former is not None else 0)
-    if sample.cpu_stolen >= STOLEN:
+    stolen_us = sample.cpu_stolen * sample.interval_ms
+    is_stopped = sample.core_wait and sample.lag_us >= max(STANDSTILL_US, 2 * stolen_us)
+    if sample.cpu_stolen >= STOLEN and not is_stopped:
         yield STOLEN_CPU, "", f"{sample.cpu_stolen / 10:.0f} % went to others", sample.cpu_stolen
     elif former is not None and new_watchers >= NEW_WATCHERS:
         yield WATCHES, "", f"{new_watchers} more than before; {late}", new_watchers

@@ -87,6 +87,8 @@ CASES = {
                        "m1 could not open more files"),
     "frozen": ({"lag_us": 4_000_000, "cpu_own": 20, "cpu_waiting": 700, "core_wait": 2},
                "m1 stood still"),
+    "frozen on a busy host": ({"lag_us": 4_000_000, "cpu_own": 20, "cpu_stolen": 120, "core_wait": 2},
+                              "m1 stood still"),
     "handshakes": ({"connections": 2000, "cpu_own": 980, "lag_us": 300_000, "core_wait": 300},
                    "clients opened very many connections to m1"),
     "no idea": ({"lag_us": 400_000, "cpu_own": 500, "cpu_waiting": 700, "core_wait": 2},
