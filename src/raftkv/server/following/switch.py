@@ -17,6 +17,7 @@ from etcdwire.errors import ApiError, Code, RequestError
 from kvclient import KvClientError, Unavailable
 from kvclient import RequestError as Refused
 from kvclient.archive.phases import read_status
+from raftkv.api.v3.standby import NOT_HERE
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
@@ -53,6 +54,10 @@ CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by fo
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
+class _ReplacedError(Exception):
+    """This member leads no more, and has not begun: who asked goes to the next leader."""
+
+
 class Switch(threading.Thread):
     """One attempt."""
 
@@ -83,6 +88,8 @@ class Switch(threading.Thread):
         result: ApiError | float
         try:
             result = self._rehearse() if self._is_rehearsal else self._switch()
+        except _ReplacedError:
+            result = NOT_HERE.copy()
         except UnconfirmedError as problem:
             text = f"{problem}. See `standby status` in a moment"
             result = RequestError(Code.UNAVAILABLE, f"raftkv: {text}")
@@ -190,11 +197,13 @@ class Switch(threading.Thread):
         Raises:
             NotAppliedError: it has, it is not followed, or that is not known yet.
         """
-        progress, deadline = self._progress, time.monotonic() + COMPARISON_S
+        host, progress, deadline = self._host, self._progress, time.monotonic() + COMPARISON_S
         while not progress.error:
             is_open = progress.is_doubted and not progress.is_comparison_futile
             if not is_open or self._has_taken_over():
                 return
+            if (host.leader_id, host.term) != (host.member_id, self._term):
+                raise _ReplacedError  # its comparison has ended with that
             if progress.retirement or time.monotonic() > deadline:
                 raise NotAppliedError(progress.retirement or COMPARING)
             time.sleep(LOOK_EVERY_S)
