@@ -21,10 +21,10 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.changes.rows import REVISION_SHIFT, Row, rows_of
 from etcdwire.changes.segments import SegmentBuilder, Span, parse_name
+from etcdwire.own_services.standby import UNKNOWN_TTL_S
 from kvclient.archive import ArchiveError, chain, collector, folder
 from kvclient.archive.collector import SILENT_S, Collector, Look
 from kvclient.archive.folder import History
-from kvclient.archive.phases import GUESSED_S
 from raftkvctl.past.archived import Continuation
 
 SEEDS = 400 if os.environ.get("RAFTKV_LONG") else 60
@@ -128,7 +128,7 @@ class World:
         """A standby guesses at first."""
         times = {i: self.leases[i] for i in collector.list_new_leases() if i in self.leases}
         if may_guess:
-            collector.learn(dict.fromkeys(times, GUESSED_S), times)
+            collector.learn(dict.fromkeys(times, UNKNOWN_TTL_S), times)
         else:
             collector.learn(times)
 

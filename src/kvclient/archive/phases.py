@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from etcdwire.errors import Code
 from etcdwire.own_services import standby as m
@@ -12,9 +12,6 @@ from kvclient.methods.lease_times import read_lease_times
 
 if TYPE_CHECKING:
     from kvclient.client import Client
-
-GUESSED_S: Final = 60
-"""What a standby says of a lease that it has seen on a key, until its primary has told it more."""
 
 
 def read_status(client: Client) -> m.StandbyStatusResponse | None:
@@ -50,5 +47,5 @@ def read_grants(client: Client, lease_ids: Sequence[int]) -> tuple[dict[int, int
         request = m.GrantsRequest(list(lease_ids))
         seconds = client.call(m.SERVICE + b"Grants", request, m.GrantsResponse).seconds
         return {lease: time for lease, time in zip(lease_ids, seconds, strict=True) if time}, []
-    unsure = [lease for lease, time in times.items() if time == GUESSED_S]
+    unsure = [lease for lease, time in times.items() if time == m.UNKNOWN_TTL_S]
     return times, unsure if unsure and read_part(client).phase == "following" else []

@@ -17,7 +17,6 @@ from kvclient.archive import ArchiveError
 from kvclient.archive.collector import ASKS_MAX, Collector
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.following import RowCursor
-from kvclient.archive.phases import GUESSED_S
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 
 
@@ -86,10 +85,9 @@ def test_a_lease_without_an_answer_is_told_of_in_the_next_segment() -> None:
 
 
 def test_a_standby_is_not_asked_for_ever_for_a_lease_that_has_the_guessed_time() -> None:
-    assert GUESSED_S == UNKNOWN_TTL_S
     collector = Collector(2)
     collector.take(list(rows_of([m.Event(kv=m.KeyValue(b"k", 2, 2, 1))])), {5}, 0, 0)
     for _ in range(ASKS_MAX):
         assert collector.list_new_leases() == [5]
-        collector.learn({5: GUESSED_S}, [5])
+        collector.learn({5: UNKNOWN_TTL_S}, [5])
     assert not collector.list_new_leases()
