@@ -6,8 +6,8 @@ Everything goes through the handlers of KV and Lease, with the rights of the cal
 gives up while it waits loses its place, unless it may have won through another member.
 
 The deletion of a place that has become the first may reach the log at any later time, and its caller
-may have asked again by then. So it names the last write of the key, and a call that finds such a key
-writes it before it wins.
+may have asked again by then. So only the call that made the key deletes it then, and only if it is
+unchanged; a call that finds such a key writes it before it wins.
 """
 
 from __future__ import annotations
@@ -312,10 +312,8 @@ class _Candidacy:
             return
         if before is None:
             is_prompt = prompt_until_ms is not None and host.now_ms <= prompt_until_ms
-            if is_prompt and self._written_at and not host.was_out_of_touch:
-                unchanged = m.Compare(
-                    target=m.CompareTarget.MOD, key=self.key, mod_revision=self._written_at
-                )
+            if is_prompt and self._written_at == own and not host.was_out_of_touch:
+                unchanged = m.Compare(target=m.CompareTarget.MOD, key=self.key, mod_revision=own)
                 self._delete([unchanged], lambda: None)
             return
         guards = [
