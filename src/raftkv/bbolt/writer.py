@@ -114,16 +114,21 @@ class _Writer:
         return self.write_page(LEAF, count, content)
 
     def _write_branches(self, children: Iterable[Child]) -> Iterator[Child]:
+        """Each has two children at least, or bbolt panics when it deletes below it.
+
+        So a child that has no room waits for another one; the last of all goes into an overflow.
+        """
         batch: list[Child] = []
-        used = 0
+        used = fitting_count = 0
         for child in children:
-            size = BRANCH_ELEMENT.size + len(child[0])
-            # A branch of one child would make a tree that never ends: two at least.
-            if len(batch) > 1 and (used + size > _ROOM or len(batch) == COUNT_MAX - 1):
-                yield batch[0][0], self._write_branch(batch)
-                batch, used = [], 0
             batch.append(child)
-            used += size
+            used += BRANCH_ELEMENT.size + len(child[0])
+            if used <= _ROOM or len(batch) <= 2:
+                fitting_count = len(batch)
+            elif len(batch) == fitting_count + 2:
+                yield batch[0][0], self._write_branch(batch[:-2])
+                batch, fitting_count = batch[-2:], 2
+                used = sum(BRANCH_ELEMENT.size + len(key) for key, _ in batch)
         yield batch[0][0], self._write_branch(batch)
 
     def _write_branch(self, batch: list[Child]) -> int:

@@ -161,6 +161,26 @@ def test_etcd_starts_on_ours(ours: tuple[Path, dict[str, str], int], tmp_path: P
 
 
 @needs_etcd
+@pytest.mark.parametrize("leaves_count", [123, 124, 125])
+def test_etcd_deletes_from_ours(tmp_path: Path, leaves_count: int) -> None:
+    """A branch has room for 123 leaves, and etcd checks the shape of a tree only when it deletes."""
+    path = tmp_path / "snapshot.db"
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        for number in (*range(2 * leaves_count - 2), -1, -1):  # two rows fill a leaf
+            revision = client.put(b"%d" % number, bytes(1500))
+        control("--endpoints", cluster.endpoints[0], "snapshot", "save", str(path))
+    etcdctl("snapshot", "restore", str(path), "--data-dir", str(tmp_path / "r"), *RESTORED_AS)
+    process = start("etcd", tmp_path / "r", ["--initial-cluster", "m0=http://127.0.0.1:1"])
+    try:
+        etcdctl("--endpoints", process.client_url, "compaction", "--physical", str(revision))
+        etcdctl("--endpoints", process.client_url, "defrag")
+        with Client([process.client_url]) as client:
+            assert client.range(m.RangeRequest(b"\0", b"\0")).count == 2 * leaves_count - 1
+    finally:
+        process.kill()
+
+
+@needs_etcd
 @pytest.mark.parametrize("way", ["saved", "copied"])
 def test_we_start_on_etcds(tmp_path: Path, way: str) -> None:
     path = tmp_path / "snapshot.db"

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftkv.bbolt.errors import DamagedDatabaseError
-from raftkv.bbolt.layout import PAGE_BYTES
+from raftkv.bbolt.layout import BRANCH, PAGE, PAGE_BYTES
 from raftkv.bbolt.reader import Database, is_database
 from raftkv.bbolt.writer import write_database
 
@@ -57,6 +57,21 @@ def test_trees_of_several_levels(tmp_path: Path) -> None:
     with Database(tmp_path / "db") as database:
         assert list(database.rows(b"key")) == sorted(rows.items())
         assert list(database.rows(b"other")) == []
+
+
+@pytest.mark.parametrize("key_bytes", [17, 600, 1500, 5000])
+def test_every_branch_has_two_children(tmp_path: Path, key_bytes: int) -> None:
+    """Else etcd ends when it deletes a row below it, and again at each start."""
+    path = tmp_path / "db"
+    for leaves_count in (*range(1, 45), 123, 124, 125, 247):
+        rows = {b"%0*d" % (key_bytes, number): bytes(3000) for number in range(leaves_count)}
+        write(path, {b"key": rows})
+        assert read(path) == {b"key": rows}
+        data, at = path.read_bytes(), 0
+        while at < len(data):
+            _, flags, count, overflow = PAGE.unpack_from(data, at)
+            assert flags != BRANCH or count > 1, leaves_count
+            at += (1 + overflow) * PAGE_BYTES
 
 
 @pytest.mark.parametrize("keys", [[b"b", b"a"], [b"a", b"a"], [b""]])
