@@ -256,7 +256,8 @@ class Environment:
     def used_bytes(self) -> int:
         """Bytes of pages in use by what is replicated: what deletion and compaction give back.
 
-        The index is not counted: a store does not exceed its quota because it has one.
+        The index is not counted: a store does not exceed its quota because it has one. Nor are the
+        large rows of ``meta``, the latest events of v2: only further writes would replace them.
         """
         stat = self._env.stat()
         pages = 0
@@ -265,7 +266,9 @@ class Environment:
                 if table not in self._tables:
                     continue
                 row = txn.stat(self._tables[table])
-                pages += row["branch_pages"] + row["leaf_pages"] + row["overflow_pages"]
+                pages += row["branch_pages"] + row["leaf_pages"]
+                if table is not Table.META:
+                    pages += row["overflow_pages"]
         return int(pages * stat["psize"])
 
     def copy_to(self, directory: Path) -> None:
