@@ -74,7 +74,6 @@ class StoreFiles:
         """Former files, until the exchange of names is durable."""
         self.used_bytes = environment.used_bytes()
         """As of the last commit."""
-        self._is_closed = False
 
     @property
     def directory(self) -> Path:
@@ -91,7 +90,6 @@ class StoreFiles:
         self.view.view.close()  # or none of the commits that wait could use a page again
         self.thread.stop()
         self._environment.close()
-        self._is_closed = True
         if self.thread.failure is None and not self.thread.is_out_of_space:
             note_clean_stop(self.member)
 
@@ -109,8 +107,9 @@ class StoreFiles:
         self.thread.submit(batch)
 
     def committed(self) -> None:
-        """A transaction ended: see it."""
+        """A transaction ended: see it, and let the next ones use the pages that nobody reads."""
         self.view.view.renew()
+        self._environment.clear_dead_readers()
         self.used_bytes = self._environment.used_bytes()
 
     def _drop_obsolete(self) -> None:
@@ -141,14 +140,6 @@ class StoreFiles:
     def open_view(self) -> View:
         """A view of what is committed now; to be closed before ``replaced`` returns."""
         return self._environment.view()
-
-    def clear_dead_readers(self) -> None:
-        """Free the pages that a process which was killed while reading still pins.
-
-        It may be heard of after ``close``: then the next start frees them.
-        """
-        if not self._is_closed:
-            self._environment.clear_dead_readers()
 
     # --- other files ------------------------------------------------------------------------
 

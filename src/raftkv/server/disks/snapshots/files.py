@@ -46,7 +46,6 @@ class SnapshotFiles:
                     return printed
             finally:
                 reading.release()
-                self._files.clear_dead_readers()
             await asyncio.to_thread(target.unlink, missing_ok=True)
 
     async def _await_commit(self) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -19,7 +21,15 @@ from raftkv.replica.codecs.commands import (
     encode_v2,
 )
 from raftkv.values import Index, Term
+from tests.kit.servers import SOURCES
 from tests.kit.stored_member import StoredMember
+
+_KILLED_READER = """
+import os, pathlib, sys
+from raftkv.backend.environment import Environment
+view = Environment(pathlib.Path(sys.argv[1]), readonly=True).view()
+os._exit(0)
+"""
 
 
 def apply(member: StoredMember, *commands: bytes) -> None:
@@ -60,3 +70,18 @@ def test_nothing_counts_for_the_quota_that_no_client_can_delete(tmp_path: Path, 
     used_bytes = member.files.used_bytes
     member.close()
     assert 0 < used_bytes < 200_000
+
+
+def test_a_reader_that_was_killed_does_not_let_the_file_grow(tmp_path: Path) -> None:
+    """Such as ``raftkvctl backup``, or the member's former process."""
+    member = StoredMember(tmp_path)
+    reader = [sys.executable, "-c", _KILLED_READER, str(member.files.directory)]
+    subprocess.run(reader, env={"PYTHONPATH": SOURCES}, check=True)
+    sizes = []
+    for _ in range(30):
+        apply(member, put(b"k", bytes(100_000)))
+        member.run(1)
+        compact(member)
+        sizes.append(member.files.size_bytes())
+    member.close()
+    assert sizes[-1] < sizes[9] + 500_000
