@@ -46,9 +46,10 @@ def _is_comparable(request: Message) -> bool:
     text = repr(request)
     if "x" * _LONG_TEXT in text:  # as a name it ends etcd for good
         return False
-    if isinstance(
-        request, m.TxnRequest
-    ):  # a put that keeps what the transaction deletes ends it too
+    if isinstance(request, m.TxnRequest):
+        if " revision=-" in text:  # refused here in either branch
+            return False
+        # A put that keeps what the transaction deletes ends etcd too.
         return "ignore_value=True" not in text and "ignore_lease=True" not in text
     if isinstance(request, m.LeaseGrantRequest):
         request.TTL = 5000  # it is there to the end
