@@ -350,16 +350,20 @@ TABLE = """  sl  local_address rem_address   st tx_queue rx_queue
 """
 
 
+def render_watch(paths: Paths, authorities: Authorities, metrics_port: int = 0) -> str:
+    """Without a port for metrics the script asks no member."""
+    wanted = make_wanted(authorities, settings=Settings(metrics_port=metrics_port))
+    engine = RaftkvEngine(paths)
+    return config_files.render_files(paths, engine, wanted, paths.var, config_files.STEADY).watch
+
+
 def test_a_member_that_is_gone_gives_the_charm_a_hook(paths, authorities, tmp_path):
     """The first table has two members, the later ones one; a client of the peer port is nobody."""
-    files = config_files.render_files(
-        paths, RaftkvEngine(paths), make_wanted(authorities), Path("/srv/x"), config_files.STEADY
-    )
     told = tmp_path / "told"
     host.write_file(paths.wake, f'#!/bin/sh\necho "$SERVICE_RESULT" >>{told}\n', mode=0o755)
     (tmp_path / "tcp").write_text(TABLE.format(state="01"))
     script = tmp_path / "watch.sh"
-    script.write_text(files.watch)
+    script.write_text(render_watch(paths, authorities))
     environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
     seen = (tmp_path / "tcp").stat().st_atime_ns
     watch = subprocess.Popen(["/bin/sh", str(script)], env=environment, start_new_session=True)
@@ -376,9 +380,6 @@ def test_a_member_that_is_gone_gives_the_charm_a_hook(paths, authorities, tmp_pa
 
 def test_a_cluster_that_ends_to_take_writes_gives_the_charm_a_hook(paths, authorities, tmp_path):
     """Another cluster took over from it, which Juju does not know."""
-    files = config_files.render_files(
-        paths, RaftkvEngine(paths), make_wanted(authorities), Path("/srv/x"), config_files.STEADY
-    )
     told, standing = tmp_path / "told", tmp_path / "standing"
     host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
     host.write_file(
@@ -387,7 +388,7 @@ def test_a_cluster_that_ends_to_take_writes_gives_the_charm_a_hook(paths, author
         mode=0o755,
     )
     script = tmp_path / "watch.sh"
-    script.write_text(files.watch)
+    script.write_text(render_watch(paths, authorities))
     path = f"{tmp_path}:{os.environ['PATH']}"
     environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
     asked = told.with_suffix(".asked")
@@ -415,15 +416,12 @@ def test_a_cluster_that_ends_to_take_writes_gives_the_charm_a_hook(paths, author
 def test_a_disk_that_is_full_or_has_room_again_gives_the_charm_a_hook(
     paths, authorities, tmp_path
 ):
-    files = config_files.render_files(
-        paths, RaftkvEngine(paths), make_wanted(authorities), Path("/srv/x"), config_files.STEADY
-    )
     told, free = tmp_path / "told", tmp_path / "free"
     host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
     table = f'printf "Avail Inodes IFree\\n%s\\n" "$(cat {free})"'
     host.write_file(tmp_path / "df", f'#!/bin/sh\necho "$*" >>{free}.asked\n{table}\n', mode=0o755)
     script = tmp_path / "watch.sh"
-    script.write_text(files.watch)
+    script.write_text(render_watch(paths, authorities))
     path = f"{tmp_path}:{os.environ['PATH']}"
     environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
     asked = free.with_suffix(".asked")
@@ -453,15 +451,12 @@ def test_options_that_change_without_a_hook_are_noticed_by_the_unit_that_leads(
     paths, authorities, tmp_path
 ):
     """Juju 4.0 sends no config-changed for a reset."""
-    files = config_files.render_files(
-        paths, RaftkvEngine(paths), make_wanted(authorities), Path("/srv/x"), config_files.STEADY
-    )
     told, options = tmp_path / "told", tmp_path / "options"
     host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
     juju = tmp_path / "juju-exec"
     host.write_file(juju, f'#!/bin/sh\necho "$*" >>{juju}.asked\ncat {options}\n', mode=0o755)
     script = tmp_path / "watch.sh"
-    script.write_text(files.watch.replace("/usr/bin/juju-exec", str(juju)))
+    script.write_text(render_watch(paths, authorities).replace("/usr/bin/juju-exec", str(juju)))
     environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "ASK_S": "0.05"}
     options.write_text('{"quota":"4G"}')
     machine = LocalWorkload(paths)
@@ -479,6 +474,37 @@ def test_options_that_change_without_a_hook_are_noticed_by_the_unit_that_leads(
             machine.watch_options(is_wanted=True)
             wait_for(lambda: count_lines(told) == 3, 10, "a change while another unit led")
             assert count_lines(juju.with_suffix(".asked")) > asked
+        finally:
+            os.killpg(watch.pid, signal.SIGKILL)
+
+
+def test_an_alarm_that_is_raised_or_ends_gives_the_charm_a_hook(paths, authorities, tmp_path):
+    """At the quota every write fails, and the status said "healthy" until `update-status`."""
+    told, said = tmp_path / "told", tmp_path / "said"
+    asked = said.with_suffix(".asked")
+    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
+    host.write_file(tmp_path / "curl", f'#!/bin/sh\necho "$*" >>{asked}\ncat {said}\n', mode=0o755)
+    script = tmp_path / "watch.sh"
+    script.write_text(render_watch(paths, authorities, metrics_port=22_381))
+    path = f"{tmp_path}:{os.environ['PATH']}"
+    environment = {"PATH": path, "TABLES": str(tmp_path), "ASK_S": "0.05"}
+    host.write_file(said, "", mode=0o644)
+    command = ["/bin/sh", str(script)]
+    with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
+        try:
+            for answer, hooks_count in (
+                ('{"health":"true","reason":""}', 0),
+                ("", 0),
+                ('{"health":"false","reason":"ALARM NOSPACE"}', 1),
+                ("", 1),
+                ('{"health":"false"}', 1),
+                ('{"health":"true"}', 2),
+            ):
+                host.write_file(said, answer, mode=0o644)
+                before = count_lines(asked)
+                wait_for(lambda before=before: count_lines(asked) >= before + 3, 20, "it looks")
+                assert count_lines(told) == hooks_count, answer
+            assert "http://127.0.0.1:22381/health" in asked.read_text()
         finally:
             os.killpg(watch.pid, signal.SIGKILL)
 
