@@ -274,3 +274,20 @@ def test_a_user_whose_role_changes_while_auth_is_off_does_not_keep_the_former_on
     again = {"cn": "alice", "role": "readers"}
     b.run(b.context.on.action("generate-client-certificates", params=again), state)
     assert b.engine.users[-1] == ("alice", "readers")
+
+
+@pytest.mark.parametrize(
+    ("config", "role", "option"),
+    [
+        ({"auth-enabled": False}, "readers", "auth-enabled"),
+        ({"tls": False}, "readers", "tls"),
+        ({"auth-enabled": False}, "all-keys", None),
+        ({}, "readers", None),
+    ],
+)
+def test_a_role_that_limits_nothing_is_not_handed_out_in_silence(bench, config, role, option):
+    b = bench()
+    state = b.found(config=config)
+    b.run(b.context.on.action("generate-client-certificates", params={"role": role}), state)
+    warning = b.context.action_results.get("warning")
+    assert f"option {option} is false" in warning if option else warning is None

@@ -37,6 +37,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 ARCHIVE = "etcd_client_credentials.tar.gz"
 OPERATOR = "operator"
 """Common name of the certificates that the action hands out."""
+UNLIMITED = "the role {role} limits nothing while the option {option} is false: every client may do anything"
 README = """Client credentials of the etcd application {application}.
 
   export ETCDCTL_API=3
@@ -114,6 +115,9 @@ class CredentialActions:
                 "copy": say_copy(unit, path),
             }
         )
+        if role not in (ALL_KEYS, ROOT) and not juju.settings.has_auth:
+            option = "auth-enabled" if juju.settings.tls else "tls"
+            event.set_results({"warning": UNLIMITED.format(role=role, option=option)})
         if self.context.charm.unit.is_leader():
             self.context.reconcile()  # the user is recorded now: later, all units would run again
 
