@@ -85,7 +85,7 @@ class Admin:
                     path, request = SERVICE + b"Promote", PromoteRequest(force)
                     return client.call(path, request, PromoteResponse, is_write=True).revision
             except KvClientError as error:
-                problem = PLAIN.get(error.message, error.message)
+                problem = PLAIN.get(error.message) or cluster_view.reword(error.message)
         raise Retry(problem)
 
     def add_learner(self, urls: Sequence[str], peer_url: str) -> None:

@@ -44,6 +44,14 @@ RECENT_MS = 30_000
 """A member takes a sample of itself every five seconds."""
 PROBES_MAX = 32
 """Threads for asking members in parallel; a cluster has at most seven voters or so."""
+OWN_WORDS = (
+    ("`raftkvctl standby promote --force`", "the action promote with force=true"),
+    ("`standby promote --force`", "the action promote with force=true"),
+    ("`standby status`", "juju status"),
+    ("--quota-backend-bytes", "option quota"),
+    ("--follow", "the option follow"),
+)
+"""What the engine advises those who run it by hand, and the same for an operator of the charm."""
 
 Connect = Callable[[str, float], Client]
 """Makes a client for a URL, whose calls have so many seconds."""
@@ -184,6 +192,13 @@ def _describe_alarm(alarm: Alarm, names: Mapping[int, str]) -> str:
     return f"{alarm.kind} at {names.get(alarm.member_id) or f'{alarm.member_id:x}'}"
 
 
+def reword(text: str) -> str:
+    """Return advice of the engine with options and actions in the place of flags and commands."""
+    for theirs, ours in OWN_WORDS:
+        text = text.replace(theirs, ours)
+    return text
+
+
 def _describe_standby(said: Sequence[_Said]) -> _StandbyFields:
     """Return the part of a cluster that takes no writes, as the member knows that reads the primary."""
     answers = [one.standby for one in said if one.standby is not None]
@@ -192,14 +207,14 @@ def _describe_standby(said: Sequence[_Said]) -> _StandbyFields:
         return {}
     first = known[0]
     if first.phase in TAKES_WRITES:
-        return {"follow_problem": first.error, "is_promoted": bool(first.promoted_at)}
+        return {"follow_problem": reword(first.error), "is_promoted": bool(first.promoted_at)}
     revision = first.header.revision if first.header else 0
     view = StandbyView(
         first.phase,
         first.other.partition(",")[0],
         max(first.source_revision - revision, 0),
         first.lag_ms,
-        first.error,
+        reword(first.error),
         has_auth=all(one.has_auth for one in said if one.standby is not None),
     )
     return {"standby": view}

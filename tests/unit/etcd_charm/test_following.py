@@ -26,6 +26,8 @@ from etcd_charm.workload.certificates import make_key
 from etcd_charm.workload.engines.config_files import list_follow_options
 from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.key_files import KeyFiles
+from etcd_charm.workload import cluster_view
+from raftkv.server.following import follower, lookout, switch
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member
 from tests.unit.etcd_charm.test_decisions import view as view_of
@@ -195,3 +197,19 @@ def test_a_cluster_whose_follow_is_refused_is_not_healthy():
     running = replace(running, view=replace(running.view, follow_problem="it has keys"))
     report = describe_service(running, Plan())
     assert (report.level, report.message) == (Level.BLOCKED, "option follow: it has keys")
+
+
+@pytest.mark.parametrize(
+    "said",
+    [
+        switch.FULL,
+        lookout.FOREIGN,
+        lookout.NO_SUCCESSOR,
+        follower.DATA_LOST,
+        follower.NO_SUCCESSOR,
+    ],
+)
+def test_advice_of_the_engine_names_options_and_actions_instead_of_flags(said):
+    text = cluster_view.reword(f"raftkv: {said}")
+    assert "--" not in text
+    assert "option " in text or "action promote with force=true" in text
