@@ -599,6 +599,7 @@ class LocalWorkload(Workload):
 
     def save_snapshot(self, own_url: str, target: Path) -> SnapshotFile:
         snapshots.demand_folder(target)
+        snapshots.demand_outside(self._paths.data, target)
         admin = self._admin
         tree = None
         if not self._engine.keeps_v2_in_snapshot:
@@ -662,7 +663,7 @@ class LocalWorkload(Workload):
         schedule.start_now(self._paths, unit)
 
     def _swap_restored(self, restore_id: str) -> None:
-        restoring.swap_restored(self._machine, self._storage, restore_id)
+        restoring.swap_restored(self._machine, self._desired.client_url, self._storage, restore_id)
         self._write_config(is_starting=True)
         self._remember_start()
 

@@ -22,11 +22,11 @@ from etcd_charm.cluster.status import (
 from etcd_charm.cluster.steps import Plan, RestartMember, WokenBy
 from etcd_charm.reconcile.relations.bags import Issued, encode_issued
 from etcd_charm.reconcile.relations.following import decode_followed
+from etcd_charm.workload import cluster_view
 from etcd_charm.workload.certificates import make_key
 from etcd_charm.workload.engines.config_files import list_follow_options
 from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.key_files import KeyFiles
-from etcd_charm.workload import cluster_view
 from raftkv.server.following import follower, lookout, switch
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member

@@ -3,7 +3,7 @@
 import json
 import shutil
 import tarfile
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
 from etcd_charm.cluster.steps import RestartMember, StartMember, StopForRebuild, SwapRestored
 from etcd_charm.workload import executor
-from etcd_charm.workload.backups import restoring
+from etcd_charm.workload.backups import restoring, v2_keys
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
@@ -190,6 +190,7 @@ def test_keys_of_v2_that_are_not_served_keep_no_later_restore_from_beginning(
     """The first restore leaves them in a file next to the data."""
     machine.fill()
     monkeypatch.setattr(restoring, "prove", lambda *_: Proof(5, lacks_v2=True))
+    monkeypatch.setattr(v2_keys, "read_tree", lambda *_: None)
     monkeypatch.setattr(RaftkvEngine, "restore", lambda _, order: order.target.mkdir())
     source, home = tmp_path / "snapshot.tar.gz", machine.paths.data.resolve().parent
     (tmp_path / "snapshot.db").touch()
@@ -204,6 +205,49 @@ def test_keys_of_v2_that_are_not_served_keep_no_later_restore_from_beginning(
         workload.execute(SwapRestored(name), None)
         assert workload.read_restore().state is RestoreState.RESTORED
         assert (home / f"restored-{name}.v2.json").read_text() == "{}"
+
+
+@pytest.mark.parametrize("refusals", [0, 2, 99])
+def test_keys_of_v2_that_an_earlier_charm_has_prepared_are_written_after_the_swap(
+    machine, monkeypatch, refusals
+):
+    """A refresh came while the members stopped. A refusal must not keep them stopped for ever."""
+    machine.fill()
+    home, written = machine.paths.data.resolve().parent, []
+    order = RestoreMemory("r1", "new", "token", "ready", str(home), keeps_backup=False)
+    MemoryFile(machine.paths.memory).change(restore=order)
+    name_fresh(home, "r1").mkdir()
+    (name_fresh(home, "r1") / "wal").write_bytes(b"restored")
+    (home / "restored-r1.v2.json").write_text('{"nodes": []}')
+
+    def write(_url, _tls, tree):
+        written.append(tree)
+        if len(written) <= refusals:
+            raise Retry("the v2 key /a was not written")
+
+    monkeypatch.setattr(v2_keys, "read_tree", lambda *_: {})
+    monkeypatch.setattr(v2_keys, "write_tree", write)
+    for _ in range(restoring.START_TRIES):
+        with suppress(Retry):
+            machine.workload.execute(SwapRestored("r1"), None)
+        if machine.workload.read_restore().state is not RestoreState.READY:
+            break
+    assert machine.workload.read_restore().state is RestoreState.RESTORED
+    assert len(written) == min(refusals + 1, restoring.START_TRIES)
+    assert (home / "restored-r1.v2.json").exists() == (refusals == 99)
+
+
+@pytest.mark.parametrize("below", ["", "member"])
+def test_no_archive_goes_into_the_data_that_a_restore_sets_aside(machine, tmp_path, below):
+    machine.fill()
+    target = machine.paths.data / below
+    target.mkdir(exist_ok=True)
+    workload = machine.workload
+    options = RestoreOptions("r1", "new", tmp_path / "snapshot.db", target, keeps_backup=True)
+    with pytest.raises(NeedsOperator, match="is the member's data"):
+        restoring.prepare_restore(workload._machine, workload._wanted, None, options)
+    with pytest.raises(NeedsOperator, match="is the member's data"):
+        workload.save_snapshot("", target)
 
 
 def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(

@@ -6,6 +6,7 @@ is in the memory file before the next effect, so that a hook that died half-way 
 """
 
 import json
+import logging
 import shutil
 import socket
 import tempfile
@@ -36,6 +37,8 @@ from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcdwire.data_classes import frozen
 from kvclient import Client, ClientTLS, KvClientError
+
+logger = logging.getLogger(__name__)
 
 PROOF_WAIT_S = 120.0
 """A throw-away member of the largest quota reads its whole database first."""
@@ -114,6 +117,7 @@ def prepare_restore(
     _drop_folders(home, UNPACKED)
     if options.keeps_backup:
         snapshots.demand_folder(options.target)
+        snapshots.demand_outside(home / "data", options.target)
         snapshots.demand_backup_room(home / "data", options.target)
     fresh = name_fresh(home, options.restore_id)
     making = Making(
@@ -354,8 +358,8 @@ def find_ports(count: int) -> list[int]:
     return ports
 
 
-def swap_restored(machine: Machine, storage: Path | None, restore_id: str) -> None:
-    """Put the prepared directory in the place of the data and start it.
+def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: str) -> None:
+    """Put the prepared directory in the place of the data and start it; it serves at ``url``.
 
     Raises:
         Retry: the engine is still starting.
@@ -382,8 +386,31 @@ def swap_restored(machine: Machine, storage: Path | None, restore_id: str) -> No
             raise Retry("restoring: the restored data is still being read")
         _put_back(machine, home, order)
         return
+    _write_left_v2(machine, url, name_v2(home, restore_id))
     machine.memory.change(founded_token=order.token, has_left=False)
     _finish(machine, order, RestoreState.RESTORED)
+
+
+def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
+    """Write keys of v2 that the data lacks, if v2 is served: an earlier charm left that until now.
+
+    All other members wait, stopped. So keys that are refused again and again stay in their file.
+
+    Raises:
+        Retry: they were not taken this time.
+    """
+    order = machine.memory.load().restore
+    if order is None or not file.is_file():
+        return
+    try:
+        if v2_keys.read_tree(url, machine.admin.tls) is not None:
+            v2_keys.write_tree(url, machine.admin.tls, json.loads(file.read_text()))
+            file.unlink()
+    except (Retry, ValueError) as error:
+        if order.tries + 1 < START_TRIES:
+            machine.memory.change(restore=replace(order, tries=order.tries + 1))
+            raise Retry(f"restoring: {error}") from error
+        logger.warning("keys of v2 stay in %s, restore again to have them: %s", file, error)
 
 
 def _keep_backup(machine: Machine, home: Path, order: RestoreMemory) -> bool:

@@ -65,6 +65,16 @@ def demand_folder(target: Path) -> None:
         raise NeedsOperator(f"there is no folder {target}: make it or mount it first")
 
 
+def demand_outside(data: Path, target: Path) -> None:
+    """Refuse a folder in the data: a restore or a rebuild takes it away, with all that is in it.
+
+    Raises:
+        NeedsOperator: it is one.
+    """
+    if target.resolve().is_relative_to(data.resolve()):
+        raise NeedsOperator(f"{target} is the member's data: name another folder with target=")
+
+
 def demand_backup_room(data: Path, target: Path) -> None:
     """Refuse a folder that may not take the archive of a data directory.
 
