@@ -305,7 +305,8 @@ adopt-data:
   description: |
     Found the cluster from the data on attached storage.
     The data comes from another cluster. Only for the unit that is to found the cluster, and only
-    before there is one.
+    before there is one. Refused for data of the other engine. Large data takes minutes: use
+    --wait=30m.
   params:
     confirm:
       type: boolean

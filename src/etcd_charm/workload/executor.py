@@ -483,7 +483,7 @@ class LocalWorkload(Workload):
         """Start with the flag that removes all others, and take the flag away again."""
         self._write_config(is_starting=True)
         self._remember_start()
-        is_serving = self._service.start()
+        is_serving = self._service.start() or self._service.wait_loaded()
         self._memory.change(force_alone=False)
         self._write_config()
         if not is_serving:
@@ -540,6 +540,7 @@ class LocalWorkload(Workload):
 
     def adopt_data(self, token: str, storage: Path | None) -> None:
         home = self._data.choose_home(storage)
+        self._data.demand_engine(home, self._engine.name)
         self._data.mark(home, token)
         self._data.link(home)
         self._memory.change(

@@ -11,7 +11,13 @@ import pytest
 
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
-from etcd_charm.cluster.steps import RestartMember, StartMember, StopForRebuild, SwapRestored
+from etcd_charm.cluster.steps import (
+    ForceAlone,
+    RestartMember,
+    StartMember,
+    StopForRebuild,
+    SwapRestored,
+)
 from etcd_charm.workload import executor
 from etcd_charm.workload.backups import restoring, v2_keys
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
@@ -103,6 +109,49 @@ def test_data_is_adopted_on_the_storage_that_brought_it(machine, tmp_path):
     machine.workload.adopt_data("token", storage)
     assert machine.data.read_state("token", storage) is DataState.OURS
     assert (machine.paths.data / "wal").read_bytes() == b"log"
+
+
+@pytest.mark.parametrize(
+    ("engine", "file", "other"),
+    [("etcd", "store/data.mdb", "raftkv"), ("raftkv", "snap/db", "etcd")],
+)
+def test_data_of_the_other_engine_is_not_adopted(machine, tmp_path, engine, file, other):
+    """An etcd that tries it leaves a database there, beside which raftkvd starts no more."""
+    storage = tmp_path / "storage"
+    (storage / "data/member" / file).parent.mkdir(parents=True)
+    (storage / "data/member" / file).touch()
+    MemoryFile(machine.paths.memory).change(engine=engine)
+    with pytest.raises(NeedsOperator, match=f"engine={other}"):
+        machine.workload.adopt_data("token", storage)
+    assert machine.data.read_state("token", storage) is DataState.FOREIGN
+    MemoryFile(machine.paths.memory).change(engine=other)
+    machine.workload.adopt_data("token", storage)
+
+
+@pytest.mark.parametrize("serves", [True, False])
+def test_a_member_that_continues_alone_may_read_large_data_for_long(
+    paths, authorities, monkeypatch, serves
+):
+    """It removes the others only afterwards. One that ends again and again is not waited for."""
+    told: list[str] = []
+
+    def systemctl(words, **_):
+        told.append(words[1])
+        if "show" not in words or "start" not in told:
+            return ""
+        if told.count("show") < 20:
+            return "ActiveState=activating\nNRestarts=0"
+        return "ActiveState=active" if serves else "ActiveState=activating\nNRestarts=1"
+
+    monkeypatch.setattr(host, "run_program", systemctl)
+    for name in ("enable_service", "disable_service", "stop_service"):
+        monkeypatch.setattr(host, name, lambda _: None)
+    monkeypatch.setattr(executor.service, "START_WAIT_S", 0.0)
+    monkeypatch.setattr(executor.service, "POLL_S", 0.0)
+    machine = Machine(paths, make_wanted(authorities))
+    machine.fill()
+    machine.workload.execute(ForceAlone("b1"), None)
+    assert MemoryFile(paths.memory).load().rebuild_state == ("rebuilt" if serves else "failed")
 
 
 def test_data_that_cannot_be_moved_is_served_where_it_is(machine, tmp_path, monkeypatch):

@@ -501,7 +501,11 @@ class Workload(OptionsHere, Protocol):
         """Write a support bundle with these texts, without secrets."""
 
     def adopt_data(self, token: str, storage: Path | None) -> None:
-        """Make the data of another cluster this one's; its next start is alone."""
+        """Make the data of another cluster this one's; its next start is alone.
+
+        Raises:
+            NeedsOperator: it is of the other engine.
+        """
 
     def pause(self, *, paused: bool) -> None:
         """Remember whether an operator wants the engine stopped."""

@@ -15,6 +15,8 @@ from etcd_charm.workload.machine import host
 
 START_WAIT_S = 30.0
 """Recovery of a large data directory takes longer; a timer looks again then."""
+LOAD_WAIT_S = 900.0
+"""For a start that no later hook can go on with: reading the largest quota from a slow disk."""
 POLL_S = 0.2
 LAST_WORDS_CHARS = 200
 """A status has one line."""
@@ -101,6 +103,17 @@ class Service:
             if state == "failed":
                 return False
             time.sleep(POLL_S)
+        return False
+
+    def wait_loaded(self) -> bool:
+        """Wait for the engine to be ready, as long as its first process is on its way there."""
+        deadline_s = time.monotonic() + LOAD_WAIT_S
+        with contextlib.suppress(host.ProgramFailed):
+            while time.monotonic() < deadline_s:
+                found = host.read_properties(self.name, "ActiveState", "NRestarts")
+                if found.get("ActiveState") != "activating" or found.get("NRestarts", "0") != "0":
+                    return found.get("ActiveState") == "active"
+                time.sleep(POLL_S)
         return False
 
     def stop(self) -> None:

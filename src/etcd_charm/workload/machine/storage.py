@@ -25,6 +25,8 @@ OWNER_FILE = "member-owner"
 """Names the machine whose member the data is: storage may come back to it under another name."""
 DIVERGED_FILE = Path("member") / "diverged"
 """Left by raftkvd where a majority had another state."""
+DATABASES = {"raftkv": Path("member/store"), "etcd": Path("member/snap/db")}
+"""By which the data tells its engine; the first that is there counts."""
 MOVE_TIMEOUT_S = 3600.0
 SPACE_PERCENT = 120
 """Room on new storage, in percent of the data."""
@@ -201,6 +203,20 @@ class DataDirectory:
     def _has_data(self, home: Path) -> bool:
         data = home / DATA
         return data.is_dir() and any(data.iterdir())
+
+    def demand_engine(self, home: Path, engine: str) -> None:
+        """Refuse data of the other engine: etcd writes into it before it gives up.
+
+        Raises:
+            NeedsOperator: names the engine that it needs.
+        """
+        found = (name for name, file in DATABASES.items() if (home / DATA / file).exists())
+        writer = next(found, engine)
+        if writer != engine:
+            raise NeedsOperator(
+                f"nothing was adopted: the data is of the engine {writer}, not {engine}. Remove this "
+                f"application, and deploy another one with engine={writer} and this storage"
+            )
 
     def create(self, token: str, storage: Path | None) -> Path:
         """Make an empty data directory that belongs to this cluster; return it."""
