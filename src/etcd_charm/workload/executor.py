@@ -387,7 +387,8 @@ class LocalWorkload(Workload):
         self._data.take_up(self._storage)
         if self._memory.load().force_alone:
             if not self._start_alone():
-                raise NeedsOperator("the adopted data does not start: see the engine's log")
+                reason = self._service.read_last_words()
+                raise NeedsOperator(f"the adopted data does not start: {reason}")
             return
         self._write_config(is_starting=True)
         self._remember_start()

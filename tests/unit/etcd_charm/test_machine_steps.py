@@ -63,6 +63,12 @@ class Machine:
         self.told.append("start")
         return self.starts
 
+    def wait_loaded(self):
+        return False
+
+    def read_last_words(self):
+        return "member 7 was removed"
+
     def stop(self):
         self.told.append("stop")
 
@@ -152,6 +158,14 @@ def test_a_member_that_continues_alone_may_read_large_data_for_long(
     machine.fill()
     machine.workload.execute(ForceAlone("b1"), None)
     assert MemoryFile(paths.memory).load().rebuild_state == ("rebuilt" if serves else "failed")
+
+
+def test_adopted_data_that_does_not_start_has_the_reason_of_the_engine(machine):
+    machine.fill()
+    machine.workload.adopt_data("token", None)
+    machine.starts = False
+    with pytest.raises(NeedsOperator, match="does not start: member 7 was removed"):
+        machine.workload.execute(StartMember(), None)
 
 
 def test_data_that_cannot_be_moved_is_served_where_it_is(machine, tmp_path, monkeypatch):

@@ -67,10 +67,10 @@ class Service:
         if text:
             return f"starting: {text}"
         if found.get("ActiveState") == "failed" or found.get("NRestarts", "0") != "0":
-            return f"{self.name} does not start: {self._read_last_words()}"
+            return f"{self.name} does not start: {self.read_last_words()}"
         return ""
 
-    def _read_last_words(self) -> str:
+    def read_last_words(self) -> str:
         """Return the last line that the engine itself has logged."""
         last = ["--lines=1", "--output=cat", "--no-pager", f"_SYSTEMD_UNIT={self.name}.service"]
         try:
