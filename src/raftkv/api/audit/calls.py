@@ -29,6 +29,7 @@ from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 
 _TXN: Final = b"/etcdserverpb.KV/Txn"
+_RANGE: Final = b"/etcdserverpb.KV/Range"
 _LEASE_REVOKE: Final = b"/etcdserverpb.Lease/LeaseRevoke"
 _READS: Final = frozenset(
     f"/{service}/{name}".encode()
@@ -45,6 +46,7 @@ _READS: Final = frozenset(
     )
     for name in names
 )
+_V2_READS: Final = (b"GET ", b"HEAD ")
 _UNLOGGED: Final = frozenset(
     {b"/grpc.health.v1.Health/Check", b"/grpc.health.v1.Health/Watch",
      b"/etcdserverpb.Lease/LeaseKeepAlive"}
@@ -79,7 +81,11 @@ def is_logged(sink: AuditSink, path: bytes, message: bytes = b"") -> bool:
     """Whether a request belongs into the log, apart from the filter's prefixes and users."""
     if path in _UNLOGGED:
         return False
-    return sink.reads or not (path in _READS or (path == _TXN and not has_writes(message)))
+    if sink.reads:
+        return True
+    if path == _TXN:
+        return has_writes(message)
+    return not (path in _READS or path.startswith(_V2_READS))
 
 
 def audit_messages(
@@ -151,9 +157,10 @@ class _AuditedBody:
         return self._body.is_open
 
     def send(self, piece: bytes) -> None:
-        """Send a piece, which consists of whole fields."""
+        """Send a piece. Only those of a range consist of whole fields."""
         self._request.streamed_bytes += len(piece)
-        self._request.streamed_keys += count_rows(piece)
+        if self._request.path == _RANGE:
+            self._request.streamed_keys += count_rows(piece)
         self._body.send(piece)
 
     def finish(self) -> None:
@@ -215,6 +222,8 @@ class _AuditedReply:
             user = request.identity.name
         elif basic is not None:
             user = basic[0]
+        # Version 2 takes any bytes for a name.
+        user = user.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
         noted = AuditedRequest(path, b"", Sender(user, request.remote), self._began_s)
         noted.ended_s = time.time()
         noted.error = "" if status < 400 else f"HTTP {status}"

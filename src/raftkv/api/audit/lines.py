@@ -28,6 +28,7 @@ _THOUSANDTHS: Final = tuple(f"{number:03d}" for number in range(1000))
 _NOT_TEXT: Final = "\ufffd"
 """What stands for bytes that are no UTF-8."""
 _KEY_VALUES: Final = 0x12
+_ALARM_ACTIONS: Final = {action.value: action.name.lower() for action in m.AlarmAction}
 Range = tuple[bytes, bytes]
 EndedPut = tuple[bytes, bytes | int, "Sender", float]
 """Message, answer or its revision, sender and beginning of a write of one key that ended well."""
@@ -430,7 +431,7 @@ def _alarm(request: AuditedRequest) -> Described:
     asked = decode(m.AlarmRequest, request.message)
     if asked.action == m.AlarmAction.GET:
         return (), None
-    action = m.AlarmAction(asked.action).name.lower()
+    action = _ALARM_ACTIONS.get(asked.action, str(asked.action))
     return (), {"action": action, "member": f"{asked.memberID:x}"}
 
 
