@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import Code
+from etcdwire.errors import REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.watches import CompactedError, Watch, orders_progress
 
@@ -22,6 +22,11 @@ ASK_PAUSE_S: Final = 0.05
 ALL_KEYS: Final = (b"\0", b"\0")
 OVERTAKEN: Final = (
     "the cluster compacted these revisions while they were read: run the command again"
+)
+_TOO_LARGE: Final = (
+    REQUEST_TOO_LARGE.message,
+    TOO_MANY_OPS.message,
+    "received message larger than max",
 )
 
 
@@ -41,12 +46,20 @@ def list_keys(client: Client, key: bytes, end: bytes, revision: int) -> Iterator
 
 
 def read_rows(client: Client, keys: Sequence[bytes], revision: int) -> dict[bytes, m.KeyValue]:
-    """Those of some keys that existed at a revision, read with one transaction."""
+    """Those of some keys that existed at a revision, in as few transactions as the server takes."""
     if not keys:
         return {}
     ranges = [m.RangeRequest(key, revision=revision) for key in keys]
     request = m.TxnRequest(success=[m.RequestOp(request_range=one) for one in ranges])
-    answer = client.call(b"/etcdserverpb.KV/Txn", request, m.TxnResponse)
+    try:
+        answer = client.call(b"/etcdserverpb.KV/Txn", request, m.TxnResponse)
+    except RequestError as error:
+        if not is_too_large(error):
+            raise
+        if len(keys) == 1:  # a plain read is smaller
+            return {row.key: row for row in client.range(ranges[0]).kvs}
+        half = len(keys) // 2
+        return read_rows(client, keys[:half], revision) | read_rows(client, keys[half:], revision)
     found = [response.response_range or m.RangeResponse() for response in answer.responses]
     return {row.key: row for one in found for row in one.kvs}
 
@@ -88,6 +101,11 @@ def find_compacted(client: Client, key: bytes, last: int) -> int:
         except CompactedError as error:
             return error.compact_revision
     return 0
+
+
+def is_too_large(error: RequestError) -> bool:
+    """Whether a server refused a transaction for its bytes, or for its number of operations."""
+    return any(text in error.message for text in _TOO_LARGE)
 
 
 def is_compacted(error: KvClientError) -> bool:

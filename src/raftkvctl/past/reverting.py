@@ -13,7 +13,7 @@ from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.data_classes import changeable
-from etcdwire.errors import REQUEST_TOO_LARGE, Code
+from etcdwire.errors import Code
 from kvclient import Client, KvClientError, RequestError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -26,6 +26,7 @@ from raftkvctl.past.live_history import (
     OVERTAKEN,
     find_compacted,
     is_compacted,
+    is_too_large,
     list_keys,
     read_header,
     read_rows,
@@ -37,7 +38,6 @@ from raftkvctl.progress import with_progress
 
 LISTED_MAX: Final = 20
 """More keys than these are listed with ``--verbose`` only."""
-_TOO_LARGE: Final = (REQUEST_TOO_LARGE.message, "received message larger than max")
 
 
 def add_commands(
@@ -199,7 +199,7 @@ class Revert:
             try:
                 answer = self.client.txn(build_txn(changes, old))
             except RequestError as error:
-                if any(text in error.message for text in _TOO_LARGE):
+                if is_too_large(error):
                     return self._write_apart(changes, old)
                 if error.code != Code.NOT_FOUND or not self._drop_ended_leases(old.values()):
                     raise

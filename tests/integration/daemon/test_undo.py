@@ -341,3 +341,20 @@ def test_what_is_too_large_keeps_no_other_key_from_going_back(
         assert run(["--endpoints", cluster.endpoints[0], *words]) == 1
         assert "larger than --max-request-bytes" in capsys.readouterr().err
         assert state_of(client, "") == before
+
+
+@pytest.mark.parametrize("kind", [engine("raftkv"), engine("etcd"), engine("newest")])
+@pytest.mark.parametrize("limit", ["--max-txn-ops=7", "--max-request-bytes=20000"])
+def test_a_server_s_limits_keep_nothing_from_being_read(
+    kind: str, limit: str, tmp_path: Path, capsys: Output
+) -> None:
+    with Cluster(kind, tmp_path, flags=(limit,)) as cluster, cluster.client() as client:
+        last = [client.put(f"{number:01000}", "old") for number in range(50)][-1]
+        before = state_of(client, "")
+        client.compact(last)
+        client.delete_prefix("")
+        words = ["--endpoints", cluster.endpoints[0]]
+        assert run([*words, "history", "", "--prefix"]) == 0
+        assert len(read_lines(capsys)) == 100
+        assert run([*words, "revert", "", "--prefix", f"--to-revision={last}", "--yes"]) == 0
+        assert state_of(client, "") == before
