@@ -505,7 +505,9 @@ def _add_effects(problem: Problem, members: Iterable[MemberHistory]) -> None:
 
 def describe(problem: Problem, clock: Callable[[int], str]) -> list[str]:
     """A problem as lines for a person."""
-    title = problem.title[0].upper() + problem.title[1:]
+    title = problem.title
+    if not problem.cause.title.startswith("{"):  # a name stays as it is
+        title = title[0].upper() + title[1:]
     effects = []
     if problem.leader_changes:
         effects.append("the leader changed")

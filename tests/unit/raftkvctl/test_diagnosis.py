@@ -10,11 +10,14 @@ from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkvctl.cluster.diagnosing import DAY_MS, find_span, list_known
 from raftkvctl.cluster.diagnosis import (
     BEHIND,
+    DISK_FULL,
     FILLING,
     NOT_FOLLOWING,
+    RESTART,
     RETIRED,
     Cause,
     MemberHistory,
+    Problem,
     compare_clocks,
     describe,
     find_problems,
@@ -237,3 +240,10 @@ def test_the_present_leader_tells_the_cluster_s_part(
         present, phase, is_reader=True, lag_ms=lag_ms, error=error
     )
     assert [problem.cause for problem in look_at_part(members, 1_000_000)] == causes
+
+
+@pytest.mark.parametrize(
+    ("cause", "title"), [(RESTART, "m0 was restarted"), (DISK_FULL, "The disk of m0 was full")]
+)
+def test_a_member_keeps_its_name_at_the_start_of_a_sentence(cause: Cause, title: str) -> None:
+    assert describe(Problem(cause, "m0", "", 1, 2, "", 1), str)[0] == f"1 to 2: {title}."
