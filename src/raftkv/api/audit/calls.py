@@ -60,7 +60,7 @@ def sender_of(host: Host, caller: Caller, remote: str) -> Sender:
         return Sender(caller.common_name, remote)
     name = host.logins.user_of(caller.token)
     if name is None:  # perhaps this member has not applied the login yet
-        return Sender("", remote, lambda: sender_of(host, caller, remote))
+        return Sender(caller.common_name, remote, lambda: sender_of(host, caller, remote))
     return Sender(name, remote)
 
 
@@ -216,19 +216,25 @@ class _AuditedReply:
         """Answer, and log path and status: a body may hold values and passwords."""
         request = self._request
         path = f"{request.method} {request.path}".encode("utf-8", "surrogateescape")
-        basic = v2_access.basic_of(request)
-        user = request.common_name
-        if request.identity is not None:
-            user = request.identity.name
-        elif basic is not None:
-            user = basic[0]
-        # Version 2 takes any bytes for a name.
-        user = user.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
+        user = _find_user(request, status)
         noted = AuditedRequest(path, b"", Sender(user, request.remote), self._began_s)
         noted.ended_s = time.time()
         noted.error = "" if status < 400 else f"HTTP {status}"
         self._sink.note(noted)
         self._reply.respond(status, headers, body)
+
+
+def _find_user(request: HttpRequest, status: int) -> str:
+    """Who sent a request of the v2 API. A name beside a password counts only if that was checked."""
+    basic = v2_access.basic_of(request)
+    is_refused = status >= 400 and not v2_access.is_open(request)
+    user = request.common_name
+    if request.identity is not None:
+        user = request.identity.name
+    elif basic is not None and (request.v2_revision is not None or is_refused):
+        user = basic[0]
+    # Version 2 takes any bytes for a name.
+    return user.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
 
 
 class AuditedExpiry:

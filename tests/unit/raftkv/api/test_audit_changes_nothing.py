@@ -74,10 +74,11 @@ def test_changes_of_any_bytes_reach_a_standby() -> None:
 @pytest.mark.parametrize("name", WORDS)
 def test_a_user_of_version_2_may_have_any_name(name: bytes) -> None:
     host, sink = watched()
+    host.machine.v2_auth.enabled = True
     headers = {b"authorization": b"Basic " + base64.b64encode(name + b":secret")}
     reply = Reply()
     plain.handle(host, HttpRequest("PUT", "/v2/keys/a", "", headers, b""), reply)
-    assert reply.status == 201
+    assert reply.status == 401
     assert sink.lines[-1]["user"] == name.decode("utf-8", "backslashreplace")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from dataclasses import fields
 from typing import get_type_hints
@@ -175,6 +176,32 @@ def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember
         waiter.applied(host.apply(command))
     lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
     assert [change["key"].encode() for line in lines for change in line["changes"]] == keys
+
+
+def ask_as(host: OneMember, login: bytes, method: str, path: str, body: bytes = b"") -> tuple:
+    """User and result of a request that comes with ann's certificate, and this login."""
+    request = HttpRequest(method, path, "", {b"authorization": login}, body, "ann", "10.0.0.1:5")
+    (gateway if path.startswith("/v3") else plain).handle(host, request, Reply())
+    line = host.audit.lines()[-1]
+    return line["user"], line["result"]
+
+
+def basic(pair: bytes) -> bytes:
+    return b"Basic " + base64.b64encode(pair)
+
+
+def test_a_login_that_nobody_checks_hides_no_certificate(host: OneMember) -> None:
+    assert ask_as(host, basic(b"bob:wrong"), "PUT", "/v2/keys/a") == ("ann", "ok")
+    assert ask_as(host, b"stale.5", "POST", "/v3/kv/put", b'{"key":"YQ=="}') == ("ann", "ok")
+
+
+def test_a_login_of_version_2_names_its_user_where_it_is_checked(host: OneMember) -> None:
+    host.audit = Sink(reads=True)
+    call(host, "/v2/auth/users/root", '{"user":"root","password":"right"}', "PUT")
+    call(host, "/v2/auth/enable", "", "PUT")
+    assert ask_as(host, basic(b"root:right"), "PUT", "/v2/keys/a") == ("root", "ok")
+    assert ask_as(host, basic(b"root:wrong"), "PUT", "/v2/keys/a") == ("root", "HTTP 401")
+    assert ask_as(host, basic(b"root:wrong"), "GET", "/v2/auth/enable") == ("ann", "ok")
 
 
 def test_v2_changes_are_logged(host: OneMember) -> None:
