@@ -37,7 +37,7 @@ from tests.kit.clocks import WrongClock, find_library
 from tests.kit.disks import small_disk
 from tests.kit.flood import flood
 from tests.kit.relayed_cluster import RelayedCluster
-from tests.kit.servers import Cluster, is_healthy
+from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
 
@@ -82,6 +82,38 @@ def test_a_restart_is_told(tmp_path: Path, capsys: Output) -> None:
             6 * INTERVAL_S,
             "the sample after the restart tells",
         )
+
+
+def test_a_refused_certificate_is_named_at_a_long_address(tmp_path: Path, capsys: Output) -> None:
+    """The only voter has a learner of another authority. Its first leader is no change of leaders."""
+    host, cluster = "127.100.100.100", Cluster("raftkv", tmp_path)
+    ports = free_ports(4)
+    peers: dict[str, str] = {}
+    try:
+        for number, name in enumerate(("m0", "m1")):
+            authority = Authority(tmp_path, f"of-{name}")
+            cert, key = authority.issue(name, host=host)
+            peers[name] = f"https://{host}:{ports[number]}"
+            url = f"http://127.0.0.1:{ports[2 + number]}"
+            member = cluster.add_member(name, url, peers[name], peers)
+            member.arguments += [
+                f"--peer-cert-file={cert}", f"--peer-key-file={key}",
+                f"--peer-trusted-ca-file={authority.path}",
+            ]  # fmt: skip
+            member.start()
+        endpoints = cluster.endpoints[:1]
+        wait_for(lambda: is_healthy(endpoints[0]), 20, "m0 serves")
+        with Client(endpoints) as client:
+            client.member_add([peers["m1"]], is_learner=True)
+
+        def list_refusals() -> list[dict]:
+            return [p for p in diagnose(endpoints, capsys, 600) if "certificate" in p["what"]]
+
+        wait_for(list_refusals, 4 * INTERVAL_S, "the certificate is named")
+        assert "certificate verify failed" in list_refusals()[0]["evidence"]
+        assert not list_refusals()[0]["leader_changed"]
+    finally:
+        cluster.kill()
 
 
 def test_a_member_that_is_down_has_its_name(tmp_path: Path, capsys: Output) -> None:

@@ -6,6 +6,7 @@ import contextlib
 import gc
 import logging
 import queue
+import re
 import threading
 import time
 from collections import deque
@@ -31,6 +32,7 @@ RECENT: Final = 720
 METHODS: Final = 4
 TROUBLE_CHARS: Final = 80
 JUMP_MS: Final = 500
+_BEFORE_REASON: Final = re.compile(r".*?: (\[SSL: \w+\] )?(?=\S)")
 _LOG: Final = logging.getLogger("raftkv.samples")
 
 
@@ -203,11 +205,17 @@ class Recorder:
                 continue
             peer = self._host.figures.peers.get(member_id)
             trips = [s for at, s in (peer.samples if peer is not None else ()) if at >= since_s]
-            trouble = self._host.peer_trouble(member_id)[:TROUBLE_CHARS]
+            trouble = shorten_trouble(self._host.peer_trouble(member_id))
             mean_us = int(sum(trips) / len(trips) * 1e6) if trips else 0
             longest_us = _take_peak_us(peer.round_trip) if peer is not None else 0
             found.append(PeerSample(member_id, mean_us, longest_us, trouble))
         return found
+
+
+def shorten_trouble(text: str) -> str:
+    """What a sample keeps of why a peer is not reached: the reason, if its ID and URL do not fit too."""
+    found = _BEFORE_REASON.match(text) if len(text) > TROUBLE_CHARS else None
+    return text[found.end() if found else 0 :][:TROUBLE_CHARS]
 
 
 def _take_peak_us(durations: Histogram) -> int:
@@ -226,7 +234,7 @@ class _Counts:
 
     def __init__(self, host: SampledHost, former: _Counts | None = None) -> None:
         figures = host.figures
-        self.leader_changes = figures.leader_changes
+        self.leader_changes = max(figures.leader_changes - 1, 0)  # the first leader is no change
         self.failed = figures.proposals_failed
         self.writes = count_writes(host)
         self.syncs = figures.log_sync.count

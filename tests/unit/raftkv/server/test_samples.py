@@ -8,6 +8,7 @@ import pytest
 
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
+from raftkv.server.samples.recorder import TROUBLE_CHARS, shorten_trouble
 from raftkv.server.samples.ring import DAY_MS, SLOT_BYTES, SampleRing, pack, unpack
 
 STEP_MS = 60_000
@@ -37,6 +38,21 @@ def test_a_torn_sample_is_none(tmp_path) -> None:
     assert unpack(slot) == MemberSample(ended_ms=STEP_MS, uptime_ms=5)
     assert unpack(slot[:8] + b"\0" * 500) is None
     assert unpack(b"") is None
+
+
+@pytest.mark.parametrize(
+    ("error", "kept"),
+    [
+        ("[SSL: CERTIFICATE_VERIFY_FAILED] certificate has expired", "certificate has expired"),
+        ("[Errno 111] Connection refused", "Connection refused"),
+        ("", "cannot reach"),
+    ],
+)
+def test_no_address_pushes_the_reason_out_of_a_sample(error: str, kept: str) -> None:
+    for length in range(1, 254):
+        text = shorten_trouble(f"cannot reach peer 5 at https://{'h' * length}:2380: {error}")
+        assert kept in text
+        assert len(text) <= TROUBLE_CHARS
 
 
 def test_what_does_not_fit_is_left_out() -> None:
