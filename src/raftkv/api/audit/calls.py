@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
-from etcdwire.errors import ApiError
+from etcdwire.errors import ApiError, Code
 from etcdwire.messages import LeaseRevokeRequest
 from etcdwire.protobuf import DecodeError, decode
 from raftkv.api.access import Caller
@@ -46,6 +47,8 @@ _READS: Final = frozenset(
     )
     for name in names
 )
+_WAITING: Final = frozenset({b"/v3lockpb.Lock/Lock", b"/v3electionpb.Election/Campaign"})
+"""They have written a key before they wait, and get no answer once the caller is gone."""
 _V2_READS: Final = (b"GET ", b"HEAD ")
 _UNLOGGED: Final = frozenset(
     {b"/grpc.health.v1.Health/Check", b"/grpc.health.v1.Health/Watch",
@@ -113,7 +116,15 @@ class _AuditedCall(AuditedRequest):
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """See ``Call``."""
+        if callback is not None and self.path in _WAITING:
+            callback = partial(self._give_up, callback)
         self.call.on_close(callback)
+
+    def _give_up(self, callback: Callable[[], None]) -> None:
+        if not self.error:
+            self.error = "the caller gave up"
+            self.end()
+        callback()
 
     def begin(self, length: int) -> BodyWriter | None:
         """See ``Call``."""
@@ -122,14 +133,15 @@ class _AuditedCall(AuditedRequest):
 
     def ok(self, body: bytes) -> None:
         """Answer."""
-        self.answer = body
+        self.answer, self.error = body, ""
         self.end()
         self.call.ok(body)
 
     def fail(self, error: ApiError) -> None:
         """Answer with an error."""
         self.error = error.message
-        self.leased = ()
+        if error.code != Code.UNAVAILABLE:  # else it may still be carried out
+            self.leased = ()
         self.end()
         self.call.fail(error)
 

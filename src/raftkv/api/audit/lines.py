@@ -172,7 +172,7 @@ def _split_leased(request: AuditedRequest) -> Iterator[AuditedRequest]:
     """An end of leases as several, with some of the keys each."""
     for start in range(0, len(request.leased), LISTED_MAX):
         part = AuditedRequest(request.path, request.message, request.sender, request.began_s)
-        part.ended_s, part.answer = request.ended_s, request.answer
+        part.ended_s, part.answer, part.error = request.ended_s, request.answer, request.error
         part.leased = request.leased[start : start + LISTED_MAX]
         yield part
 
@@ -387,7 +387,7 @@ def _lease(request: AuditedRequest) -> Described:
         fields["changes"] = [
             {"method": "DeleteRange", **_key_fields(key)} for key in request.leased
         ]
-        fields["keys"] = len(request.leased)
+        fields["keys"] = 0 if request.error else len(request.leased)
     return [(key, b"") for key in request.leased], fields
 
 

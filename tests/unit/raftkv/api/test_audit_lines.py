@@ -10,9 +10,11 @@ from typing import get_type_hints
 import pytest
 
 from etcdwire import messages as m
+from etcdwire import messages_lock as ml
+from etcdwire.errors import PERMISSION_DENIED, TIMEOUT, ApiError
 from etcdwire.protobuf import decode, encode
 from raftkv.api import gateway
-from raftkv.api.audit.calls import AuditedExpiry
+from raftkv.api.audit.calls import AuditedExpiry, audit
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
     NO_SENDER,
@@ -26,7 +28,7 @@ from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import UNARY
 from raftkv.replica.codecs.commands import encode_lease_expire
-from tests.kit.one_member import OneMember
+from tests.kit.one_member import METHODS, Answer, OneMember
 
 KV = b"/etcdserverpb.KV/"
 SECRET_FIELDS = ("value", "password", "hashedPassword")
@@ -43,7 +45,7 @@ class Sink:
     def lines(self, wanted: AuditFilter | None = None) -> list[dict]:
         maker = AuditLines(wanted or AuditFilter())
         texts = [maker.line(request) for request in self.requests]
-        return [json.loads(text) for text in texts if text]
+        return [json.loads(line) for line in "".join(texts).split("\n") if line]
 
 
 class Reply:
@@ -161,6 +163,39 @@ def test_a_revoked_lease_names_the_keys_that_it_took(host: OneMember) -> None:
     *_, last = host.audit.lines()
     assert last["leases"] == ["00000000000000ab"]
     assert last["changes"] == [{"method": "DeleteRange", "key_base64": "/w=="}]
+
+
+@pytest.mark.parametrize("count", [1, 1500])
+@pytest.mark.parametrize("error", [TIMEOUT, PERMISSION_DENIED])
+def test_a_revocation_without_a_result_names_what_it_may_take(
+    host: OneMember, error: ApiError, count: int
+) -> None:
+    host.call("LeaseGrant", m.LeaseGrantRequest(60, 7))
+    for number in range(count):
+        host.call("Put", m.PutRequest(b"k%d" % number, lease=7))
+    path, message = METHODS["LeaseRevoke"].path, encode(m.LeaseRevokeRequest(7))
+    audit(host, Answer(), path, message, NO_SENDER).fail(error)
+    lines = host.audit.lines()
+    assert {(line["result"], line.get("keys", 0)) for line in lines} == {(error.message, 0)}
+    named = sum(len(line.get("changes", ())) for line in lines)
+    assert named == (count if error is TIMEOUT else 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("Lock", ml.LockRequest), ("Campaign", ml.CampaignRequest)]
+)
+def test_who_gives_up_waiting_has_a_line(host: OneMember, name: str, kind: type) -> None:
+    """Its key was written, and is deleted again."""
+    for lease in (7, 8):
+        host.call("LeaseGrant", m.LeaseGrantRequest(60, lease))
+    host.call(name, kind(b"l", 7))
+    method, message, answer = METHODS[name], encode(kind(b"l", 8)), Answer()
+    method.handler(host, audit(host, answer, method.path, message, NO_SENDER), message)
+    host.run_later()
+    assert not host.audit.lines()
+    answer.closed()
+    (line,) = host.audit.lines()
+    assert (line["key"], line["range_end"], line["result"]) == ("l/", "l0", "the caller gave up")
 
 
 def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember) -> None:
