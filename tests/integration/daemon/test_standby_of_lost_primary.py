@@ -175,6 +175,28 @@ def test_a_primary_may_lose_its_data_at_any_step_towards_a_copy(
                     break
 
 
+def test_the_primary_s_name_may_lead_to_a_standby_before_that_is_promoted(tmp_path: Path) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        Switchboard(primary.endpoints[0]) as name,
+        standby_of(primary, tmp_path / "one", 1, "--follow", name.url) as one,
+        standby_of(primary, tmp_path / "two", 1, "--follow", name.url) as two,
+        one.client() as first,
+        two.client() as second,
+    ):
+        source.put("a", "1")
+        for client in (first, second):
+            wait_equal(client, source)
+        name.switch(one.endpoints[0])
+        for client in (first, second):
+            wait_told(client, "leads to a standby")
+        assert (copies_of(one), copies_of(two)) == (1, 1)
+        assert standby_command(one, "promote", "--force") == 0
+        first.put("a", "2")
+        wait_equal(second, first)
+
+
 def test_the_data_stays_also_after_the_primary_s_addresses_have_changed(tmp_path: Path) -> None:
     with (
         Cluster("raftkv", tmp_path) as primary,

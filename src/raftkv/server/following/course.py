@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from etcdwire import messages as m
 from etcdwire.changes.rows import Row, change_of, encode_rows, revision_of
 from etcdwire.data_classes import frozen
+from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.auth.v2_state import is_v2_row
 from raftkv.backend import schema
 from raftkv.backend.environment import RowWrite
@@ -82,6 +83,21 @@ def is_no_successor(standing: Standing, endpoints: str, promoted_at: int) -> boo
     if state.phase != Phase.RETIRED or not state.other:
         return False
     return not _is_as_before(state, endpoints) and promoted_at < standing.revision
+
+
+def leads_in_circle(standing: Standing, status: StandbyStatusResponse, endpoints: str) -> bool:
+    """Whether the endpoints that were followed now lead to another cluster, which follows them, too.
+
+    A name or a load balancer was turned to a standby, perhaps this one: nothing new comes from there.
+    """
+    state, header = standing.state, status.header or m.ResponseHeader()
+    return (
+        state.phase == Phase.FOLLOWING
+        and status.phase == "following"
+        and header.cluster_id != state.source_id
+        and _is_as_before(state, endpoints)
+        and _is_as_before(state, status.other)
+    )
 
 
 def may_go_back(standing: Standing, header: m.ResponseHeader) -> bool:

@@ -35,6 +35,7 @@ from raftkv.server.following.course import (
     Standing,
     find_loss,
     is_no_successor,
+    leads_in_circle,
     may_go_back,
 )
 from raftkv.server.following.download import Download
@@ -57,6 +58,10 @@ DATA_LOST: Final = (
 FORMER_PRIMARY: Final = (
     "the cluster that --follow names on this member has retired: what is here stays. Give all members "
     "the URLs of the cluster that took over"
+)
+CIRCLE: Final = (
+    "--follow now leads to a standby of these same addresses, perhaps to this one: what is here stays. "
+    "Let them lead to the primary again, or if that is lost take over with `standby promote --force`"
 )
 NO_SUCCESSOR: Final = (
     "--follow does not name the cluster that took over, {}: what is here stays. Give it those URLs, or "
@@ -210,6 +215,9 @@ class Follower(threading.Thread):
         if standing.state.phase == Phase.RETIRED and not takes_writes(source.client):
             raise NotAppliedError("the cluster to follow takes no writes itself yet")
         status = read_status(source.client)
+        if status is not None and leads_in_circle(standing, status, self._endpoints):
+            source.client.next_endpoint()
+            raise NotAppliedError(CIRCLE)
         if is_no_successor(standing, self._endpoints, status.promoted_at if status else 0):
             raise NotAppliedError(NO_SUCCESSOR.format(standing.state.other))
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(

@@ -9,6 +9,7 @@ import pytest
 from etcdwire.changes.rows import Row, decode_rows, revision_of
 from etcdwire.hot import encode_key_value, encode_tombstone
 from etcdwire.messages import ResponseHeader
+from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import decode
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyState
 from raftkv.server.following.course import (
@@ -17,6 +18,7 @@ from raftkv.server.following.course import (
     Standing,
     find_loss,
     is_no_successor,
+    leads_in_circle,
     may_go_back,
 )
 
@@ -133,3 +135,17 @@ def test_a_retired_cluster_copies_its_successor_or_a_later_one() -> None:
     assert is_no_successor(retired, "http://former", 99)
     given_up = Standing(StandbyState(Phase.RETIRED), 100)
     assert not is_no_successor(given_up, "http://former", 0)
+
+
+def test_a_chain_of_standbys_is_no_circle() -> None:
+    following = Standing(StandbyState(Phase.FOLLOWING, 5, "http://p", SOURCE), 100)
+
+    def is_circle(phase: str, other: str, endpoints: str, cluster_id: int = SOURCE + 1) -> bool:
+        status = StandbyStatusResponse(at(100, cluster_id), phase, other)
+        return leads_in_circle(following, status, endpoints)
+
+    assert is_circle("following", "http://p", "http://p")
+    assert not is_circle("primary", "http://p", "http://p"), "it took over"
+    assert not is_circle("following", "http://p", "http://sibling"), "--follow was changed"
+    assert not is_circle("following", "http://first", "http://p"), "it has another primary"
+    assert not is_circle("following", "http://p", "http://p", SOURCE), "tunnels with one port"
