@@ -6,6 +6,7 @@ cluster that was restored and written again. The keys that were written before i
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -26,8 +27,10 @@ READ_BYTES_MAX: Final = 16 << 20
 """Of rows: no further segment is read once there were so many."""
 
 
-def read_newest_keys(folder: Path) -> tuple[int, dict[bytes, m.KeyValue | None]]:
-    """The last revision, and what the keys that were written last are there; None if deleted.
+def read_newest_keys(
+    folder: Path, is_wanted: Callable[[bytes], bool] = lambda _: True
+) -> tuple[int, dict[bytes, m.KeyValue | None]]:
+    """The last revision, and what the wanted keys that were written last are there; None if deleted.
 
     Nothing before a gap or a damaged segment counts: it may have been changed within that.
     """
@@ -46,6 +49,8 @@ def read_newest_keys(folder: Path) -> tuple[int, dict[bytes, m.KeyValue | None]]
             size += len(row[1])
             if revision_of(row) > end or is_of_no_key(row[1]) or (key := key_of(row[1])) in keys:
                 continue
+            if not is_wanted(key):
+                continue
             keys[key] = None if row[0] & 1 else decode(m.KeyValue, row[1])
             if len(keys) == KEYS_MAX:
                 return last, keys
@@ -53,13 +58,15 @@ def read_newest_keys(folder: Path) -> tuple[int, dict[bytes, m.KeyValue | None]]
     return last, keys
 
 
-def has_other_keys(client: Client, folder: Path) -> bool:
-    """Whether one of the keys that were archived last differs, if the cluster still has that revision.
+def has_other_keys(
+    client: Client, folder: Path, is_wanted: Callable[[bytes], bool] = lambda _: True
+) -> bool:
+    """Whether one of the wanted keys that were archived last differs, unless that is compacted.
 
     Raises:
         Unavailable: the cluster does not answer.
     """
-    last, keys = read_newest_keys(folder)
+    last, keys = read_newest_keys(folder, is_wanted)
     for key, row in keys.items():
         try:
             found = client.range(m.RangeRequest(key, revision=last)).kvs

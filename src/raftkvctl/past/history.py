@@ -71,7 +71,7 @@ def _history(options: Options, arguments: argparse.Namespace) -> int:
         events: Iterator[m.Event]
         if history:
             demand_rest(history, compacted)
-            demand_same(client, history, arguments.changes, header, compacted)
+            demand_same(client, history, arguments.changes, header, compacted, (key, end))
             older: Iterator[m.Event] = iter(())
             if history.revision >= compacted:
                 older = _read(client, key, end, compacted, history.revision)

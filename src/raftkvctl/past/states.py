@@ -130,7 +130,7 @@ def find_past(client: Client, wanted: Continuation, key: bytes, end: bytes) -> t
     now = header.revision
     compacted = find_compacted(client, key, now)
     if wanted.to_second or revision < compacted:
-        demand_same(client, history, wanted.folder, header, compacted)
+        demand_same(client, history, wanted.folder, header, compacted, (key, end))
     if wanted.to_second:
         revision = history.find_revision(wanted.to_second)
     if revision >= compacted:
@@ -159,11 +159,17 @@ def demand_rest(history: History, compacted: int) -> None:
 
 
 def demand_same(
-    client: Client, history: History, folder: Path, header: m.ResponseHeader, compacted: int
+    client: Client,
+    history: History,
+    folder: Path,
+    header: m.ResponseHeader,
+    compacted: int,
+    span: tuple[bytes, bytes],
 ) -> None:
     """Refuse the archive of another history. A former primary's is right: its changes are here, too.
 
     The ID of a cluster does not tell: one that was restored, or began again, may have kept its own.
+    ``span`` is the range that is asked for: who may read nothing else compares its keys.
 
     Raises:
         ArchiveError: the cluster has another history, as after a restore.
@@ -175,10 +181,16 @@ def demand_same(
     try:
         here = {} if is_behind else read_rows(client, list(newest), last)
     except RequestError as error:
-        if has_id and error.code == Code.PERMISSION_DENIED:
-            return  # who may read some keys only cannot compare others
-        raise
-    if is_behind or here != newest or not (newest or has_id) or has_other_keys(client, folder):
+        if not has_id or error.code != Code.PERMISSION_DENIED:
+            raise
+        here = newest
+    if (
+        is_behind
+        or here != newest
+        or not (newest or has_id)
+        or has_other_keys(client, folder)
+        or has_other_keys(client, folder, lambda key: is_within(key, *span))
+    ):
         whose = (
             f"{folder} is of this cluster before it was restored, or began again"
             if has_id

@@ -450,7 +450,7 @@ def test_an_archive_may_grow_while_it_is_read(
         archive("1")
         history = open_history(changes)
         archive("2")
-        demand_same(client, history, changes, read_header(client, b"k"), 0)
+        demand_same(client, history, changes, read_header(client, b"k"), 0, (b"k", b""))
         stop_archive(archiving)
 
         client.compact(client.put("k", "3"))

@@ -566,3 +566,37 @@ def test_the_same_last_change_hides_no_other_history_from_an_archive(
             words = ["revert", "secret", "--to-revision=2", f"--changes={changes}", "--yes"]
             assert run(["--endpoints", primary.endpoints[0], *words]) == 1
             assert client.get("secret") == b"new"
+
+
+@pytest.mark.parametrize("is_former", [True, False])
+def test_who_may_read_one_prefix_tells_the_archive_of_a_former_life(
+    tmp_path: Path, *, is_former: bool
+) -> None:
+    def fill(life: str) -> None:
+        with primary.client() as client:
+            for key, value in (("app/k", f"{life}1"), ("app/k", f"{life}2"), ("other", life)):
+                client.put(key, value)
+
+    changes = tmp_path / "changes"
+    with Cluster("raftkv", tmp_path) as primary:
+        archiver = start_archive(primary.endpoints, changes)
+        try:
+            fill("old")
+            wait_for(lambda: find_end(list_spans(changes)) == 4, 20, "it has archived")
+        finally:
+            stop_archive(archiver)
+        if is_former:
+            lose_data(primary)
+            primary.start_members()
+            fill("new")
+        there = ["--endpoints", primary.endpoints[0]]
+        for command in (
+            "compaction 4", "user add root:secret", "user grant-role root root", "user add u:u",
+            "role add r", "role grant-permission r readwrite --prefix app/", "user grant-role u r",
+            "auth enable",
+        ):  # fmt: skip
+            assert run([*there, *command.split()]) == 0
+        words = ["revert", "app/", "--prefix", "--to-revision=2", f"--changes={changes}", "--yes"]
+        assert run([*there, "--user=u:u", *words]) == is_former
+        with primary.client(**ROOT) as client:
+            assert client.get("app/k") == (b"new2" if is_former else b"old1")
