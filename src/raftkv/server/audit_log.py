@@ -221,7 +221,7 @@ class AuditLog(threading.Thread):
         return b"".join(taken)
 
     def _append(self, data: bytes) -> bool:
-        """Append whole lines, or nothing."""
+        """Append whole lines, or nothing. Where a part cannot be taken back, only the rest waits."""
         status, size = os.fstat(self._file), len(data)
         try:
             while data:
@@ -230,8 +230,10 @@ class AuditLog(threading.Thread):
             if not self._has_failed:
                 _LOG.error("cannot write the audit log, requests wait for it: %s", error)
             self._has_failed = True
-            if stat.S_ISREG(status.st_mode):
+            try:
                 os.ftruncate(self._file, status.st_size)
+            except OSError:  # a pipe, a file that may only grow, or a disk that fails
+                self._unwritten = data
             return False
         if self._has_failed:
             _LOG.info("the audit log is written again")

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import resource
+import shutil
 import signal
 import subprocess
 import sys
@@ -20,6 +21,8 @@ from kvclient import Client, KvClientError, put
 from raftkv.api.audit.lines import dropped_line
 from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
+from tests.integration.daemon.test_disk_full import fill
+from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
@@ -194,6 +197,29 @@ def test_a_full_disk_holds_nobody_up(tmp_path: Path) -> None:
             )
             assert client.get("k99") == b""
         assert member.stop() == 0
+
+
+@pytest.mark.parametrize("attribute", ["+a", "-a"])
+def test_no_line_is_lost_or_torn_on_a_disk_that_was_full(attribute: str, tmp_path: Path) -> None:
+    """A file with ``chattr +a`` cannot be cut back to its last whole line."""
+    if shutil.which("chattr") is None:
+        pytest.skip("it needs chattr")
+    with small_disk(tmp_path / "disk", size_mib=16) as disk:
+        file = disk / "audit.log"
+        file.touch()
+        subprocess.run(["chattr", attribute, str(file)], check=True, timeout=10)
+        flags = (f"--audit-log={file}",)
+        with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
+            last = client.put("k", "")
+            wait_for(lambda: read_lines(file), 10, "its first block is begun")
+            filler = fill(disk)
+            for _ in range(100):
+                last = client.put("k", "")
+            log = cluster.members[0].log
+            wait_for(lambda: "cannot write the audit log" in log.read_text(), 10, "it says so")
+            filler.unlink()
+            wait_for(lambda: len(read_lines(file)) > 100, 3, "it is written again")
+            assert [line["revision"] for line in read_lines(file)] == list(range(2, last + 1))
 
 
 def test_what_nobody_reads_is_dropped_and_counted(tmp_path: Path) -> None:
