@@ -12,7 +12,12 @@ import pytest
 from kvclient.archive.changes import pull_changes
 from raftkv.disk_answers import allocate, free_bytes
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
-from tests.integration.daemon.test_standby_of_lost_primary import ROOT, wait_told
+from tests.integration.daemon.test_standby_of_lost_primary import (
+    ROOT,
+    guarded_pair,
+    read,
+    wait_told,
+)
 from tests.kit.authority import Authority
 from tests.kit.disks import small_disk
 from tests.kit.engines import engine
@@ -155,3 +160,25 @@ def test_a_copy_outlasts_the_standby_s_token(tmp_path: Path) -> None:
             for _ in range(6):  # each after a second
                 assert not next(answers)[1]
             assert "invalid auth token" not in standby.members[0].log.read_text()
+
+
+@pytest.mark.parametrize("content", [None, b"\xff"], ids=["missing", "no text"])
+def test_a_standby_outlasts_a_break_without_its_password(
+    content: bytes | None, tmp_path: Path
+) -> None:
+    file = tmp_path / "password"
+    with guarded_pair("raftkv", tmp_path) as (primary, standby), standby.client(**ROOT) as client:
+        file.unlink()
+        if content is not None:
+            file.write_bytes(content)
+        primary.kill()
+        primary.start_members()
+        wait_for(
+            lambda: any(f"cannot read {file}" in one for one in client.status().errors),
+            5,
+            "it names the file",
+        )
+        file.write_text("secret")
+        with primary.client(**ROOT) as source:
+            source.put("a", "2")
+        wait_for(lambda: read(standby) == b"2", 20, "it follows again")

@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
@@ -42,6 +43,19 @@ REPLACED: Final = "another cluster answers than a moment ago, or a member that l
 _STATUS: Final = b"/etcdserverpb.Maintenance/Status"
 
 
+def _read_password(file: str) -> str:
+    """At each login: it may have been replaced.
+
+    Raises:
+        KvClientError: it cannot be read. Any call may log in, also one that follows an error.
+    """
+    try:
+        return Path(file).read_text().rstrip("\n") if file else ""
+    except (OSError, UnicodeError) as error:
+        reason = error.strerror if isinstance(error, OSError) else "it is no text"
+        raise KvClientError(f"cannot read {file}: {reason}") from None
+
+
 class RowCursor(Cursor):
     """Takes the answers of one connection as rows."""
 
@@ -66,13 +80,12 @@ class Source:
         """``seen``: changes and snapshots come only from this cluster, at this revision or later."""
         self._settings = settings
         self._seen = seen
-        password_file = settings.password_file
         self.client = Client(
             settings.endpoints,
             tls=ClientTLS(settings.ca_file, settings.cert_file, settings.key_file),
             timeout_s=TIMEOUT_S,
             username=settings.user,
-            password=lambda: Path(password_file).read_text().rstrip("\n") if password_file else "",
+            password=partial(_read_password, settings.password_file),
         )
         self._connection: Connection | None = None
 
