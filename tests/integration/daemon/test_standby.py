@@ -730,3 +730,13 @@ def test_a_learner_among_the_primary_s_members_keeps_nothing_up(
             wait_equal(client, source)
             either.put("k", "v")
             wait_equal(client, source)
+
+
+def test_who_knows_followers_only_is_told_to_name_the_leader(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Cluster("raftkv", tmp_path, size=2) as cluster:
+        cluster.lead(cluster.members[0])
+        assert run(["--endpoints", cluster.endpoints[1], "standby", "retire"]) == 1
+        assert "name all of its members" in capsys.readouterr().err
+        assert standby_command(cluster, "retire") == 0

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
-from kvclient import Client, KvClientError
+from kvclient import Client, KvClientError, Unavailable
 from kvclient.archive.phases import read_status
 
 RETRY_S: Final = 0.2
@@ -17,6 +17,10 @@ ANNOUNCE_S: Final = 1.0
 """One that does not answer keeps nobody waiting for longer."""
 PREPARED_S: Final = 5.0
 """Within some election timeouts a cluster's leader raises its level."""
+UNPREPARED: Final = (
+    f"{NOT_CAPABLE.message}: only its leader prepares a cluster for this, once all members are upgraded: "
+    "name all of its members in --follow or --endpoints"
+)
 _Answer = TypeVar("_Answer", bound=Message)
 
 
@@ -39,8 +43,10 @@ def call_when_prepared(
         try:
             return client.call(m.SERVICE + method, request, response, is_write=True)
         except KvClientError as error:
-            if NOT_CAPABLE.message not in error.message or time.monotonic() > deadline:
+            if NOT_CAPABLE.message not in error.message:
                 raise
+            if time.monotonic() > deadline:
+                raise Unavailable(UNPREPARED, error.endpoint) from None
             announce(client)
             time.sleep(RETRY_S)
 
