@@ -61,7 +61,7 @@ _FROM_LEADER = frozenset({Append, Commit, Heartbeat, Snapshot})
 class RaftCore:
     """One member's part in the algorithm."""
 
-    __slots__ = ("_reset_to", "_written", "role", "state")
+    __slots__ = ("_is_left_alone", "_reset_to", "_written", "role", "state")
 
     def __init__(
         self,
@@ -82,6 +82,8 @@ class RaftCore:
         self.role: Follower | Candidate | Leader = Follower(state)
         self._written = hard_state
         self._reset_to: tuple[Index, Term] | None = None
+        self._is_left_alone = False
+        """Whether the last other voter was removed since the last write."""
         state.restart_timeout()
 
     # ---- inputs ----------------------------------------------------------------------
@@ -149,7 +151,8 @@ class RaftCore:
 
         The commit index rides along with every write of entries and never follows later: that
         a member holding a membership change also knows the commit of the change before it is
-        what makes changes safe that take effect when applied. Alone it is written on ticks only.
+        what makes changes safe that take effect when applied. Alone it is written on ticks only,
+        unless it leaves this member as the only voter: after a crash nobody could tell it again.
         """
         state = self.state
         log = state.log
@@ -158,6 +161,9 @@ class RaftCore:
         has_new_vote = state.term != written.term or state.vote != written.vote
         has_new_commit = log.commit != written.commit
         must_sync = log.has_unwritten or has_new_vote or self._reset_to is not None
+        if self._is_left_alone:
+            self._is_left_alone = False
+            must_sync = must_sync or has_new_commit
         if not must_sync:
             if outputs.has_promises:
                 self._keep(outputs.release_unbound())
@@ -186,7 +192,10 @@ class RaftCore:
     def set_configuration(self, voters: Iterable[MemberId], learners: Iterable[MemberId]) -> None:
         """The applied configuration changed: count and send accordingly from now on."""
         state = self.state
+        had_others = len(state.voters) > 1
         state.voters = tuple(sorted(voters))
+        if had_others and state.is_only_voter:
+            self._is_left_alone = True
         state.learners = tuple(sorted(learners))
         role = self.role
         if type(role) is Leader:
