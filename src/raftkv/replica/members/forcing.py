@@ -54,24 +54,28 @@ class NotForceableError(Exception):
 def read_membership(boot: Boot) -> Membership:
     """The membership at the end of the log, as if all of it were committed."""
     log, _ = view_log(boot)
-    return _read_membership(boot, log)
+    return _read_membership(boot, log, log.last)
 
 
 def _read_all(log: LogView) -> tuple[Entry, ...]:
     return log.read(log.start + 1, sys.maxsize)
 
 
-def _read_membership(boot: Boot, log: LogView) -> Membership:
+def _read_membership(boot: Boot, log: LogView, until: int) -> Membership:
     table = MembershipTable()
     if boot.state:
         decode_state(boot.state, table, Sessions())
     for entry in _read_all(log):
-        if entry.index > boot.applied and entry.kind is EntryKind.MEMBERSHIP:
+        if boot.applied < entry.index <= until and entry.kind is EntryKind.MEMBERSHIP:
             count = decode_header(entry.data)[3]
             change = decode_change(decode_commands(entry.data, count)[0])
             if table.find_refusal(change) is None:
                 table.apply(change)
     return table.view
+
+
+def _list_others(boot: Boot, membership: Membership) -> tuple[Member, ...]:
+    return tuple(m for i, m in sorted(membership.members.items()) if i != boot.member_id)
 
 
 def force_alone(boot: Boot) -> Forced | None:
@@ -81,12 +85,14 @@ def force_alone(boot: Boot) -> Forced | None:
         NotForceableError: the member itself does not belong to its cluster any more.
     """
     log, is_behind = view_log(boot)
-    membership = _read_membership(boot, log)
+    membership = _read_membership(boot, log, log.last)
     me = membership.members.get(boot.member_id)
     if me is None:
         raise NotForceableError(f"member {boot.member_id:x} was removed from the cluster")
-    others = tuple(m for i, m in sorted(membership.members.items()) if i != boot.member_id)
-    if not others:
+    others = _list_others(boot, membership)
+    # The last removal may be in the log already, and lack only its commit.
+    removed = others or _list_others(boot, _read_membership(boot, log, boot.hard_state[2]))
+    if not removed:
         return None
     changes = [MembershipChange(MembershipChangeKind.REMOVE, member) for member in others]
     if me.is_learner:
@@ -101,7 +107,7 @@ def force_alone(boot: Boot) -> Forced | None:
         )
         for number, change in enumerate(changes, 1)
     )
-    hard_state = HardState(term, MemberId(boot.member_id), entries[-1].index)
+    hard_state = HardState(term, MemberId(boot.member_id), Index(log.last + len(entries)))
     reset_to = (Index(log.start), Term(log.start_term)) if is_behind else None
     started = replace(
         boot,
@@ -110,4 +116,4 @@ def force_alone(boot: Boot) -> Forced | None:
         log_start_term=Term(log.start_term),
         entries=[*_read_all(log), *entries],
     )
-    return Forced(hard_state, entries, reset_to, started, others)
+    return Forced(hard_state, entries, reset_to, started, removed)

@@ -106,6 +106,17 @@ def test_alone_already_is_nothing_to_do() -> None:
     assert force_alone(boot(members=MEMBERS[:1], commit=1)) is None
 
 
+def test_a_removal_of_the_only_other_member_is_committed() -> None:
+    tail = [change(3, MembershipChangeKind.REMOVE, MEMBERS[1]), commands(4, "perhaps")]
+    assert force_alone(boot(members=MEMBERS[:2], commit=3, more=tail)) is None
+    forced = force_alone(boot(members=MEMBERS[:2], commit=2, more=tail))
+    assert forced is not None
+    assert [m.name for m in forced.removed] == ["m2"]
+    replica, machine, _ = start(forced.boot)
+    assert replica.membership.voters == {1}
+    assert machine.commands == ["perhaps"]
+
+
 def test_a_log_that_the_backend_has_overtaken_starts_behind_it() -> None:
     index, term, state = founding_state(MEMBERS)
     behind = Boot(
