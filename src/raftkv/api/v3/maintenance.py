@@ -96,9 +96,14 @@ def alarm(host: Host, call: Call, data: bytes) -> None:
 
     def answer(body: bytes) -> None:
         """Tell of the alarm, if there is or was one."""
-        call.ok(encode(m.AlarmResponse(_header(host), changed if body[-1:] == b"\1" else [])))
+        call.ok(encode(m.AlarmResponse(_header(host), changed if is_concerned(body) else [])))
 
     propose(host, AlteredCall(call, answer), command)
+
+
+def is_concerned(body: bytes) -> bool:
+    """Whether there is or was an alarm: a byte behind the header, whose length has one byte, says so."""
+    return len(body) > 2 + body[1]
 
 
 def _list_alarms(host: Host, call: Call, request: m.AlarmRequest) -> None:
