@@ -261,26 +261,36 @@ class Cluster:
 
     def lead(self, member: Process) -> None:
         """Hand leadership to this member, and wait until it leads."""
-        self.wait_published(member)
-        with Client([member.client_url]) as there:
-            members = {one.member_id: one for one in there.member_list()}
-            target = next(i for i, one in members.items() if one.name == member.name)
-            leader = there.status().leader_id
-            if leader != target:
-                with Client(members[leader].client_urls) as client:
-                    client.move_leader(target)
-            wait_for(
-                lambda: there.status().leader_id == target, START_TIMEOUT_S, f"{member.name} leads"
-            )
+        with self.client([member.client_url]) as there:
+            own_id = there.status().member_id
 
-    def wait_published(self, asked: Process | None = None) -> None:
-        """Wait until the asked one knows where each member serves: that follows shortly after a start."""
-        with self.client([asked.client_url] if asked else ()) as client:
-            wait_for(
-                lambda: all(one.client_urls for one in client.member_list()),
-                START_TIMEOUT_S,
-                "each member said where it serves",
-            )
+            def leads() -> bool:
+                leader = there.status().leader_id
+                if leader and leader != own_id:
+                    known = there.member_list()
+                    urls = next(one.client_urls for one in known if one.member_id == leader)
+                    if urls:  # it says where it serves shortly after its start
+                        with self.client(urls) as client:
+                            client.move_leader(own_id)
+                return leader == own_id
+
+            wait_for(leads, START_TIMEOUT_S, f"{member.name} leads")
+
+    def wait_published(self) -> None:
+        """Wait until all know where each member serves: that follows shortly after a start.
+
+        Asking one is not enough, as a member lists its own URLs before the cluster knows them.
+        """
+
+        def knows_all(member: Process) -> bool:
+            with self.client([member.client_url]) as client:
+                return all(one.client_urls for one in client.member_list())
+
+        wait_for(
+            lambda: all(knows_all(member) for member in self.members if member.process),
+            START_TIMEOUT_S,
+            "each member said where it serves",
+        )
 
     def wait_healthy(self) -> None:
         for member in self.members:

@@ -77,7 +77,6 @@ def test_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
     """More writes than the log keeps while one member is away."""
     flags = ["--snapshot-count=1000"]
     with Cluster("raftkv", tmp_path, size=3, flags=flags) as cluster:
-        cluster.wait_published(cluster.members[0])
         away = (leader_of(cluster) + 1) % 3
         cluster.members[away].kill()
         leader = cluster.members[leader_of(cluster)]

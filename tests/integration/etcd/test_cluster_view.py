@@ -44,7 +44,7 @@ def test_who_hangs_is_told_from_who_is_dead(
 ) -> None:
     monkeypatch.setattr(cluster_view, "ANSWER_S", 0.5)
     with Cluster("raftkv", tmp_path, size=3) as cluster:
-        cluster.wait_published(cluster.members[2])
+        cluster.wait_published()
         cluster.members[0].kill()
         hanging = cluster.members[1].process
         assert hanging is not None
@@ -83,7 +83,7 @@ def test_a_standby_without_a_quorum_still_shows_its_members(
         flags = ("--follow", primary.endpoints[0])
         with Cluster("raftkv", tmp_path / "standby", size=2, flags=flags) as cluster:
             wait_for(lambda: "following" in str(look(cluster).standby), 20, "it follows")
-            cluster.wait_published(cluster.members[1])
+            cluster.wait_published()
             cluster.members[0].kill()
             monkeypatch.setattr(cluster_view, "ANSWER_S", 0.5)
             wait_for(lambda: not look(cluster).leader_id, 20, "the last one has no quorum")
