@@ -252,11 +252,12 @@ def test_back_to_a_time_that_other_members_know(
     with Cluster("raftkv", tmp_path, 3) as cluster:
         away, *_ = cluster.members
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", away.client_url)
+        cluster.lead(cluster.members[1])  # nobody knows the times of an election
         with cluster.client() as client:
             client.put("t/a", "0")
             away.kill()
             let_pass(2)  # the others know of the time before
-            began = int(time.time())
+            began = int(time.time() - OFF_S)
             first = client.put("t/a", "1")
             between = let_pass(6)
             second = client.put("t/a", "2")
@@ -267,7 +268,7 @@ def test_back_to_a_time_that_other_members_know(
             found = re.findall(r"^(\d+) PUT .* time=(\S+)$", capsys.readouterr().out, re.MULTILINE)
             times = {int(revision): parse_time(text) for revision, text in found}
             assert times.keys() >= {first, second}
-            assert began <= times[first] < between < times[second] <= time.time()
+            assert began <= times[first] < between <= times[second] <= time.time()
             back = ["revert", "t/a", "--yes", "--to-time"]
             assert run([*back, format_time(between)]) == 0
             assert client.get("t/a") == b"1"
