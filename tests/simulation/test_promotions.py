@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -70,6 +71,9 @@ class Cluster(OneMember):
         self.config = check(read((), {}))
         self.loop = SimpleNamespace(call_soon_threadsafe=lambda run, *given: run(*given))
         self.new_lease_id = lambda: chance.getrandbits(62)  # type: ignore[method-assign]
+        self.is_old_etcd = False
+        self.obeyed: set[int] = set()
+        """By an old etcd: the kind of alarm that began last, unless one has ended since."""
 
     @property
     def membership(self) -> Membership:
@@ -77,11 +81,22 @@ class Cluster(OneMember):
         return Membership({self.member_id: me}, level=3)
 
     def ask(self, path: bytes, request: Message, response: type[R]) -> R:
+        before = {kind for _, kind in self.machine.alarms.active}
         answer = self.call_bytes(METHODS[path], encode(request), Caller())
+        after = {kind for _, kind in self.machine.alarms.active}
+        if after != before:
+            self.obeyed = after - before
         if answer.error is not None:
             raise RequestError(answer.error.code, answer.error.message)
         assert answer.body is not None
-        return decode(response, answer.body)
+        found = decode(response, answer.body)
+        if isinstance(found, m.StatusResponse) and self.is_old_etcd:
+            found.version = "3.4.23"
+        return found
+
+    def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
+        request = m.AlarmRequest(action, member_id, kind)
+        self.ask(b"/etcdserverpb.Maintenance/Alarm", request, m.AlarmResponse)
 
 
 class Task(threading.Thread):
@@ -298,6 +313,7 @@ class World:
         self.now_s = 1000.0
         self.is_etcd = self.chance.random() < 0.5
         self.primary = Cluster(1, self.chance)
+        self.primary.is_old_etcd = self.is_etcd and seed % 2 == 0
         self.answering: Iterator[Cluster] = iter(())
         """Who is at the primary's address for each of the next calls; the last one stays."""
         self.part = Following(cast(Any, self.primary), lambda: self.now_s)
@@ -323,8 +339,7 @@ class World:
 
     def fill(self, cluster: Cluster) -> None:
         """It reaches its quota, and nobody makes room."""
-        alarm = m.AlarmRequest(m.AlarmAction.ACTIVATE, cluster.member_id, m.AlarmType.NOSPACE)
-        cluster.must("Alarm", alarm, m.AlarmResponse)
+        cluster.set_alarm(m.AlarmAction.ACTIVATE, cluster.member_id, m.AlarmType.NOSPACE)
 
     def clusters(self) -> Iterator[Cluster]:
         yield self.primary
@@ -371,7 +386,7 @@ class World:
             self.set_rival(m.AlarmAction.DEACTIVATE if is_there else m.AlarmAction.ACTIVATE)
 
     def set_rival(self, action: m.AlarmAction) -> None:
-        self.primary.must("Alarm", m.AlarmRequest(action, RIVAL, etcd_stop.ALARM), m.AlarmResponse)
+        self.primary.set_alarm(action, RIVAL, etcd_stop.ALARM)
 
     def choose(self, caller: Standby) -> None:
         """One thing of many. Most promotions have to come as far as their last steps."""
@@ -469,6 +484,9 @@ class World:
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
         self.promotions = writable[0] is not self.primary
+        if self.promotions and self.primary.is_old_etcd:
+            self.fill(self.primary)
+            assert self.primary.obeyed == {m.AlarmType.CORRUPT}, "it takes deletions again"
         for standby in self.standbys:
             if standby.phase == Phase.FOLLOWING:
                 is_told = bool(standby.progress.problem)
@@ -579,6 +597,11 @@ def let_deletions_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(etcd_stop, "ALARM", m.AlarmType.NOSPACE)
 
 
+def raise_no_guard(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The full quota of an old etcd takes the place of the alarm that stops it."""
+    monkeypatch.setattr(etcd_stop, "_NEEDS_GUARD", re.compile("none"))
+
+
 def leave_the_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who follows a leader that died in a switch does not look for what it left."""
     monkeypatch.setattr(Lookout, "_may_end_stops", lambda _: False)
@@ -649,6 +672,7 @@ def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     "plant",
     [
         let_deletions_pass,
+        raise_no_guard,
         leave_the_alarm,
         trust_a_retired_primary,
         ignore_other_standbys,

@@ -22,6 +22,7 @@ from etcdwire.own_services.standby import (
     SERVICE,
     StandbyStatusRequest,
     StandbyStatusResponse,
+    is_stop_mark,
 )
 from kvclient import Client, KvClientError, Member, MemberStatus, RequestError
 from kvclient.methods.maintenance import Alarm
@@ -38,8 +39,6 @@ WITH_LASTING_USERS = ("following", "handing-over")
 """In the other phases users of another cluster may take the place of the present ones."""
 QUORUM_KEY = b"\0"
 """Read only to learn whether a quorum answers; it never exists."""
-FENCE_MARK = 0x7362
-"""The highest 16 bits of what a standby's alarm has for a member: `raftkv.server.following.etcd_stop`."""
 RECENT_MS = 30_000
 """A member takes a sample of itself every five seconds."""
 PROBES_MAX = 32
@@ -183,11 +182,11 @@ def _read_alarms(connect: Connect, urls: Sequence[str]) -> Sequence[Alarm]:
 
 def is_fence(alarm: Alarm) -> bool:
     """Whether an alarm looks like the one by which a standby stops an etcd."""
-    return alarm.kind == "CORRUPT" and alarm.member_id >> 48 == FENCE_MARK
+    return alarm.kind == "CORRUPT" and is_stop_mark(alarm.member_id)
 
 
 def _describe_alarm(alarm: Alarm, names: Mapping[int, str]) -> str:
-    if is_fence(alarm) and alarm.member_id not in names:
+    if is_stop_mark(alarm.member_id) and alarm.member_id not in names:
         return f"{alarm.kind} by a standby that took over: no data is damaged"
     return f"{alarm.kind} at {names.get(alarm.member_id) or f'{alarm.member_id:x}'}"
 

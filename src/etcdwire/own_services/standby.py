@@ -13,6 +13,13 @@ LEADER_ONLY: Final = "raftkv: only the leader of a standby can do this: ask anot
 """The refusal of members that do not read the primary."""
 UNKNOWN_TTL_S: Final = 60
 """What a standby says of a lease that it has seen on a key, until its primary has told it more."""
+STOP_MARK: Final = 0x7362
+"""The highest 16 bits of what stands for a member in the alarms by which a standby stops an etcd."""
+
+
+def is_stop_mark(member_id: int) -> bool:
+    """Whether a standby raised the alarm that names this member."""
+    return member_id >> 48 == STOP_MARK
 
 
 @changeable

@@ -6,9 +6,13 @@ are replicated and stay on until somebody ends them. Each names a member: ours h
 place, which says who raised them and in which attempt. So a standby finds those that its former
 leader left behind, and no attempt ends the alarm of another one.
 
+Before 3.6, etcd obeys only the kind of alarm that began last, and none once a kind has ended. A full
+quota would then take the place of CORRUPT. So there NOSPACE is on for as long, as a guard: it cannot
+begin again.
+
 | bits | mark |
 | --- | --- |
-| 63-48 | always ``MAGIC`` |
+| 63-48 | always ``STOP_MARK`` |
 | 47-32 | the lowest of the standby's cluster ID |
 | 31-16 | a checksum of its client URLs: clusters with the default peer URL have equal IDs |
 | 15-0 | the attempt, any number |
@@ -17,29 +21,30 @@ leader left behind, and no attempt ends the alarm of another one.
 from __future__ import annotations
 
 import contextlib
+import re
 import zlib
 from collections.abc import Iterable
 from typing import Final
 
 from etcdwire import messages as m
+from etcdwire.own_services.standby import STOP_MARK
 from kvclient import Client, KvClientError
 from kvclient.methods.maintenance import Alarm
 
-MAGIC: Final = 0x7362
 ALARM: Final = m.AlarmType.CORRUPT
 KIND: Final = "CORRUPT"
+GUARD_KIND: Final = "NOSPACE"
+_NEEDS_GUARD: Final = re.compile(r"3\.[0-5]\.")
 _ALARM: Final = b"/etcdserverpb.Maintenance/Alarm"
+_WAS_ON: Final = (
+    "its alarm CORRUPT was on before: another cluster took over, or its data is damaged"
+)
 
 
 def make_mark(cluster_id: int, client_urls: Iterable[str], attempt: int) -> int:
     """What stands in the place of a member's ID."""
     checksum = zlib.crc32(",".join(sorted(client_urls)).encode()) & 0xFFFF
-    return MAGIC << 48 | (cluster_id & 0xFFFF) << 32 | checksum << 16 | attempt & 0xFFFF
-
-
-def is_mark(member_id: int) -> bool:
-    """Whether a standby raised the alarm."""
-    return member_id >> 48 == MAGIC
+    return STOP_MARK << 48 | (cluster_id & 0xFFFF) << 32 | checksum << 16 | attempt & 0xFFFF
 
 
 def is_mark_of(member_id: int, cluster_id: int, client_urls: Iterable[str]) -> bool:
@@ -57,6 +62,19 @@ def list_stops(client: Client) -> list[Alarm]:
     return [alarm for alarm in client.alarm_list() if alarm.kind == KIND]
 
 
+def end_alarms(client: Client, alarms: Iterable[Alarm]) -> bool:
+    """End alarms of ours; whether any was ended.
+
+    A guard stays while another stop is on, which etcd would no longer obey.
+    """
+    has_ended = False
+    for alarm in sorted(alarms, key=lambda alarm: alarm.kind != KIND):
+        if alarm.kind == KIND or not list_stops(client):
+            client.alarm_disarm(alarm)
+            has_ended = True
+    return has_ended
+
+
 class StoppedEtcd:
     """An etcd that takes no writes from now on, for a switch."""
 
@@ -68,33 +86,45 @@ class StoppedEtcd:
         """
         self._client = client
         self._mark = mark
+        self._alarms: list[Alarm] = []
+        """Those that may be on."""
         try:
-            request = m.AlarmRequest(m.AlarmAction.ACTIVATE, self._mark, ALARM)
-            client.call(_ALARM, request, m.AlarmResponse, is_write=True)
+            if _NEEDS_GUARD.match(client.status().version):
+                self._raise_guard()
+            self._raise(ALARM, KIND)
             self._demand_sole()
         except BaseException:
             self.go_on()
             raise
 
+    def _raise_guard(self) -> None:
+        if list_stops(self._client):  # the guard would take its place
+            raise KvClientError(_WAS_ON)
+        self._raise(m.AlarmType.NOSPACE, GUARD_KIND)
+
+    def _raise(self, alarm: m.AlarmType, kind: str) -> None:
+        self._alarms.append(Alarm(self._mark, kind))
+        request = m.AlarmRequest(m.AlarmAction.ACTIVATE, self._mark, alarm)
+        self._client.call(_ALARM, request, m.AlarmResponse, is_write=True)
+
     def _demand_sole(self) -> None:
         """Of two that try at once, at most one sees its own mark alone."""
-        marks = {alarm.member_id for alarm in list_stops(self._client)}
-        if self._mark not in marks:
-            raise KvClientError("it takes writes again: somebody ended its alarm CORRUPT")
-        if marks != {self._mark}:
-            raise KvClientError(
-                "its alarm CORRUPT was on before: another cluster took over, or its data is damaged"
-            )
+        alarms = self._client.alarm_list()
+        for own in self._alarms:
+            if own not in alarms:
+                raise KvClientError(f"it takes writes again: somebody ended its alarm {own.kind}")
+        if any(alarm.kind == KIND and alarm.member_id != self._mark for alarm in alarms):
+            raise KvClientError(_WAS_ON)
 
     def retire(self) -> None:
-        """The alarm stays on: who still writes there hears of it.
+        """The alarms stay on: who still writes there hears of it.
 
         Raises:
-            KvClientError: it was ended, so perhaps something was written.
+            KvClientError: one was ended, so perhaps something was written.
         """
         self._demand_sole()
 
     def go_on(self) -> None:
-        """Take writes again; should this not arrive, the standby's next look ends the alarm."""
+        """Take writes again; should this not arrive, the standby's next look ends the alarms."""
         with contextlib.suppress(KvClientError):  # what went wrong before says more
-            self._client.alarm_disarm(Alarm(self._mark, KIND))
+            end_alarms(self._client, self._alarms)

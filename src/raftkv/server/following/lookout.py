@@ -11,6 +11,7 @@ from typing import Final
 
 from etcdwire.data_classes import frozen
 from etcdwire.messages import ResponseHeader
+from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError
 from kvclient.archive.phases import read_status
 from raftkv.auth.state import AuthState
@@ -256,20 +257,19 @@ class Lookout(threading.Thread):
     def _look_at_stops(self) -> None:
         """Whether an etcd takes writes. What a failed switch of ours has left is ended."""
         client = self.source.client
-        if not any(etcd_stop.KIND in text for text in client.status().errors):
+        errors = " ".join(client.status().errors)
+        if etcd_stop.KIND not in errors and etcd_stop.GUARD_KIND not in errors:
             self._progress.retirement = ""
             return
-        stops = etcd_stop.list_stops(client)
+        alarms = client.alarm_list()
         confirm_leadership(self._host)  # so none of them is of a later leader
         cluster_id, urls = self._host.cluster_id, list_client_urls(self._host)
-        ours = [s for s in stops if etcd_stop.is_mark_of(s.member_id, cluster_id, urls)]
+        ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, urls)]
         may_end = ask_loop(self._host, self._may_end_stops)
-        if ours and may_end:
-            for stop in ours:
-                client.alarm_disarm(stop)
+        if may_end and etcd_stop.end_alarms(client, ours):
             _LOG.warning(GIVEN_UP)
-        others = [stop for stop in stops if stop not in ours]
-        if any(etcd_stop.is_mark(stop.member_id) for stop in others):
+        others = [alarm for alarm in alarms if alarm.kind == etcd_stop.KIND and alarm not in ours]
+        if any(is_stop_mark(stop.member_id) for stop in others):
             self._progress.retirement = RETIRED.format("another cluster")
         else:
             self._progress.retirement = DAMAGED if others else ""

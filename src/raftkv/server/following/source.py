@@ -14,6 +14,7 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, rows_of
+from etcdwire.own_services.standby import is_stop_mark
 from etcdwire.protobuf import decode, encode
 from kvclient import (
     Client,
@@ -144,7 +145,7 @@ class Source:
         status = read_status(self.client)
         if status is not None:
             return status.phase == "retired"
-        return any(etcd_stop.is_mark(stop.member_id) for stop in etcd_stop.list_stops(self.client))
+        return any(is_stop_mark(stop.member_id) for stop in etcd_stop.list_stops(self.client))
 
     def has_retired_for(self, cluster_id: int) -> bool:
         """Whether the primary stopped writing in favour of a cluster."""

@@ -1,0 +1,75 @@
+"""An etcd that a standby has stopped takes no write, whatever else happens to its alarms."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from etcdwire import messages as m
+from kvclient import Client, KvClientError, RequestError
+from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
+from tests.kit.engines import engine
+from tests.kit.servers import Cluster
+
+QUOTA_BYTES = 1 << 20
+MARK = make_mark(1, ["http://standby:2379"], 1)
+
+
+@pytest.fixture(params=[engine("etcd"), engine("newest")])
+def primary(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    flags = [f"--quota-backend-bytes={QUOTA_BYTES}"]
+    with Cluster(request.param, tmp_path, flags=flags) as cluster:
+        with cluster.client() as client:
+            client.put("a", "1")
+        yield cluster
+
+
+def assert_stopped(client: Client) -> None:
+    with pytest.raises(RequestError, match="corrupt cluster"):
+        client.delete("a")
+
+
+def damage(client: Client) -> None:
+    alarm = m.AlarmRequest(m.AlarmAction.ACTIVATE, 7, m.AlarmType.CORRUPT)
+    client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, m.AlarmResponse)
+
+
+def test_a_full_quota_does_not_take_the_place_of_the_stop(primary: Cluster) -> None:
+    with primary.client() as client:
+        StoppedEtcd(client, MARK).retire()
+        with pytest.raises(RequestError):
+            client.put("large", b"x" * QUOTA_BYTES)
+        assert "NOSPACE" in {alarm.kind for alarm in client.alarm_list()}
+        assert_stopped(client)
+    primary.kill()
+    primary.members[0].start()
+    with primary.client() as client:
+        assert_stopped(client)
+
+
+def test_a_switch_that_is_given_up_leaves_no_alarm(primary: Cluster) -> None:
+    with primary.client() as client:
+        StoppedEtcd(client, MARK).go_on()
+        assert not client.alarm_list()
+        assert client.put("a", "2")
+
+
+def test_a_damaged_etcd_stays_stopped(primary: Cluster) -> None:
+    with primary.client() as client:
+        damage(client)
+        with pytest.raises(KvClientError, match="was on before"):
+            StoppedEtcd(client, MARK)
+        assert [alarm.member_id for alarm in client.alarm_list()] == [7]
+        assert_stopped(client)
+
+
+def test_an_etcd_that_is_damaged_within_a_switch_stays_stopped(primary: Cluster) -> None:
+    with primary.client() as client:
+        stopped = StoppedEtcd(client, MARK)
+        damage(client)
+        with pytest.raises(KvClientError, match="was on before"):
+            stopped.retire()
+        stopped.go_on()
+        assert_stopped(client)
