@@ -100,6 +100,7 @@ def test_an_alarm_goes_with_its_member(tmp_path: Path) -> None:
         server = Server(cluster.endpoints[0])
         cluster.lead(cluster.members[0])
         (gone,) = [one.member_id for one in client.member_list() if one.name == "m2"]
+        cluster.members[2].kill()  # else it ends its alarm, as it has room
         alarm = {"action": "ACTIVATE", "memberID": str(gone), "alarm": "NOSPACE"}
         assert server._post("maintenance/alarm", alarm)[0] == 200
         with pytest.raises(RequestError, match="database space exceeded"):
