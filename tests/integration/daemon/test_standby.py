@@ -309,6 +309,8 @@ def test_a_standby_that_was_away_for_too_long_makes_a_new_copy(
         source.delete("a")
         source.compact(source.put("b", "1"))
         source.put("b", "2")
+        primary.kill()  # its feed has what is compacted
+        primary.start_members()
         member.start()
         standby.wait_healthy()
         wait_equal(client, source)
