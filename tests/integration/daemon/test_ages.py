@@ -49,8 +49,9 @@ def test_whoever_is_cut_off_answers_no_longer_than_that(cluster: RelayedCluster)
         assert far.get("k", max_age_s=60) == b"1", "it may be so old"
         with pytest.raises((Unavailable, RequestError)):
             while True:
+                asked_s = time.monotonic()
                 far.get("k", max_age_s=2)
-                assert time.monotonic() - began_s < 5, "the first read was longer ago"
+                assert asked_s - began_s < 5, "the first read was longer ago"
 
 
 def test_an_age_has_to_be_one(cluster: RelayedCluster) -> None:

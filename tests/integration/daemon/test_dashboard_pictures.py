@@ -140,6 +140,9 @@ class Recorded(BaseHTTPRequestHandler):
     asked = 0
 
     def do_GET(self) -> None:
+        if self.path == "/favicon.ico":
+            self.send_error(404)
+            return
         if self.path != dashboard.STATE:
             name, kind = dashboard._FILES[self.path]
             self._answer(200, (dashboard._WEB / name).read_bytes(), kind.decode())

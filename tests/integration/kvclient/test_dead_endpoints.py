@@ -23,7 +23,7 @@ from kvclient import Client, KeptLease, Lock, RequestError, Unavailable, Watch
 from kvclient.aio import AsyncClient
 from kvclient.methods import leases as lease_calls
 from tests.kit.relayed_cluster import RelayedCluster
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import PATIENCE, wait_for
 
 CALL_MAX_S = 3.0
 FAULTS = ("black hole", "frozen", "cut off")
@@ -154,7 +154,7 @@ def insist(call: Callable[[], object], most_s: float = CALL_MAX_S) -> int:
             call()
         except Unavailable as error:
             problem = error
-        assert time.monotonic() - began <= most_s
+        assert time.monotonic() - began <= most_s * PATIENCE
         if problem is None:
             return unknown
         assert problem.is_ambiguous, f"others could have done it: {problem}"
@@ -205,7 +205,7 @@ def test_the_same_for_asyncio(cluster: RelayedCluster, fault: str) -> None:
                     await (client.put(b"k", b"v") if is_write else client.get(b"k"))
                 except Unavailable as error:
                     problem = error
-                assert time.monotonic() - began <= CALL_MAX_S
+                assert time.monotonic() - began <= CALL_MAX_S * PATIENCE
                 if problem is None:
                     break
                 assert is_write

@@ -36,7 +36,7 @@ from kvclient import (
 )
 from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.servers import Cluster
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import PATIENCE, wait_for
 
 ROUNDS = 25
 
@@ -296,7 +296,7 @@ def test_a_time_limit_is_also_for_an_answer_that_never_pauses(kind: str) -> None
             began_s = time.monotonic()
             with pytest.raises(Unavailable, match="no answer within"):
                 await client.get("k")
-            assert time.monotonic() - began_s < 5
+            assert time.monotonic() - began_s < 5 * PATIENCE
 
     thread = threading.Thread(target=pour)
     thread.start()

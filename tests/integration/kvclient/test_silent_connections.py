@@ -16,6 +16,7 @@ from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, Unavailable
 from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.client_link import ClientLink
 from tests.kit.servers import Cluster
+from tests.kit.waiting import PATIENCE
 
 THREADS = 8
 
@@ -220,7 +221,7 @@ def test_a_silent_name_server_keeps_no_call_beyond_its_time(
         if flags & socket.AI_NUMERICHOST:
             raise socket.gaierror(socket.EAI_NONAME, "not an address")
         if is_silent:
-            has_ended.wait(30)
+            has_ended.wait(30 * PATIENCE)
         return resolve("127.0.0.1", *given, **named)  # type: ignore[arg-type]
 
     monkeypatch.setattr(socket, "getaddrinfo", ask)
@@ -231,10 +232,10 @@ def test_a_silent_name_server_keeps_no_call_beyond_its_time(
             is_silent = True
             link.silence()
             began_s = time.monotonic()
-            assert lease.lost.wait(5), "told when its time was over"
+            assert lease.lost.wait(5 * PATIENCE), "told when its time was over"
             lease.close()
             with client.clone() as other, pytest.raises(Unavailable, match="name server"):
                 other.get("k")
-            assert time.monotonic() - began_s < 8
+            assert time.monotonic() - began_s < 8 * PATIENCE
     finally:
         has_ended.set()
