@@ -135,6 +135,8 @@ class World:
 
     def loop(self) -> None:
         self.host.run_later()
+        streams = [getattr(step, "__self__", None) for step in self.host.later]
+        assert len(streams) == len(set(streams)), "a stream has two steps in one turn"
 
     def create(self, ahead: int = 3) -> None:
         chance = self.chance
@@ -291,6 +293,22 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api_limits, "FRAGMENT_BYTES", 200)
     monkeypatch.setattr(limits, "SLICE_ROWS", 7)
     monkeypatch.setattr(limits, "ANSWER_BYTES", 200)
+
+
+class Crowds(World):
+    """Clients that watch the same several times."""
+
+    def create(self, ahead: int = 3) -> None:
+        seed = self.chance.random()
+        for _ in range(self.chance.choice([1, 5])):
+            self.chance.seed(seed)
+            super().create(ahead)
+
+
+def test_equal_watches_are_let_go_in_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(api_limits, "TOLD_TOGETHER", 2)
+    for seed in range(SEEDS):
+        Crowds(seed).run(STEPS // 5)
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, 5))

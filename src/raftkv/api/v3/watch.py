@@ -398,8 +398,8 @@ class WatchStream:
 
     def _catch_up(self) -> None:
         """Read on for the first cohort; the next one's turn comes with its answer."""
-        self._scheduled = False
         if not self._stream.is_open or not self._cohorts:
+            self._scheduled = False
             return
         delay_s = 0.0
         if self._stream.pending_bytes() > limits.WATCH_PENDING_BYTES // 2:
@@ -410,8 +410,8 @@ class WatchStream:
             except Exception:  # our bug: the client begins anew, or it would wait for ever
                 self._stream.finish(_FAILED)
                 raise
-        if self._cohorts:
-            self._scheduled = True
+        self._scheduled = bool(self._cohorts)  # only now: a stream has one step in a turn
+        if self._scheduled:
             self._host.call_later(delay_s, self._catch_up)
 
     def _advance(self, cohort: Cohort) -> None:
@@ -438,6 +438,8 @@ class WatchStream:
                 machine.hub.add(watcher)
             else:
                 self.catch_up_later(watcher)
+        # Without events the rest reads on first, or it might come back to this very cohort.
+        cohort.is_read = bool(cohort.events)
 
     def _leave_cohort(self, watcher: Watcher) -> None:
         place = self._places.pop(watcher.watch_id, None)

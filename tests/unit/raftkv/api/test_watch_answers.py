@@ -10,7 +10,7 @@ from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
 from raftkv.api.host import Host
-from raftkv.api.limits import TOLD_TOGETHER_BYTES, WATCH_PENDING_BYTES
+from raftkv.api.limits import TOLD_TOGETHER, TOLD_TOGETHER_BYTES, WATCH_PENDING_BYTES
 from raftkv.api.v3.watch import WatchStream
 from raftkv.watch.limits import ANSWER_BYTES, ANSWER_REVISIONS, SLICE_ROWS
 from tests.kit.one_member import OneMember, Stream
@@ -186,3 +186,20 @@ def test_a_client_may_choose_any_number_for_a_watch() -> None:
     assert [answer.watch_id for answer in answers] == [-5, -5, -5]
     assert [len(answer.events) for answer in answers] == [0, 1, 0]
     assert answers[-1].canceled
+
+
+def test_many_watches_that_missed_nothing_get_what_comes_while_they_are_let_go() -> None:
+    watching = Watching()
+    count = TOLD_TOGETHER + 2
+    for _ in range(count):
+        watching.create(m.WatchCreateRequest(b"a"))
+    machine = watching.member.machine
+    for watcher in machine.hub.take_all(machine.kv.revision):  # as after a snapshot
+        watching.watch.catch_up_later(watcher)
+    watching.member.run_later()
+    watching.put(b"a")
+    for _ in range(5):
+        watching.member.run_later()
+    assert not watching.member.later
+    watching.member.deliver()
+    assert revisions_by_watch(watching) == {i: [2] for i in range(count)}
