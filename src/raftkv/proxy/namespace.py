@@ -30,6 +30,7 @@ class Namespace:
         self.prefix = prefix
         self._requests: dict[bytes, tuple[type[Any], Callable[[Any], None]]] = {
             b"/etcdserverpb.KV/Range": (m.RangeRequest, self._key_and_end),
+            b"/etcdserverpb.KV/RangeStream": (m.RangeRequest, self._key_and_end),
             b"/etcdserverpb.KV/Put": (m.PutRequest, self._key),
             b"/etcdserverpb.KV/DeleteRange": (m.DeleteRangeRequest, self._key_and_end),
             b"/etcdserverpb.KV/Txn": (m.TxnRequest, self._txn),
@@ -44,6 +45,7 @@ class Namespace:
         }
         self._answers: dict[bytes, tuple[type[Any], Callable[[Any], None]]] = {
             b"/etcdserverpb.KV/Range": (m.RangeResponse, self._without_kvs),
+            b"/etcdserverpb.KV/RangeStream": (m.RangeStreamResponse, self._without_piece),
             b"/etcdserverpb.KV/Put": (m.PutResponse, self._without_previous),
             b"/etcdserverpb.KV/DeleteRange": (m.DeleteRangeResponse, self._without_many),
             b"/etcdserverpb.KV/Txn": (m.TxnResponse, self._without_txn),
@@ -137,6 +139,10 @@ class Namespace:
     def _without_kvs(self, answer: m.RangeResponse) -> None:
         for kv in answer.kvs:
             self._without_key(kv)
+
+    def _without_piece(self, answer: m.RangeStreamResponse) -> None:
+        if answer.range_response is not None:
+            self._without_kvs(answer.range_response)
 
     def _without_previous(self, answer: Any) -> None:
         if answer.prev_kv is not None:

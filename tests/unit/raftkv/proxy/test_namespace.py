@@ -9,6 +9,7 @@ from etcdwire.errors import ApiError
 from etcdwire.http.grpc import frame
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import decode, encode
+from raftkv.api.services import RANGE_STREAM_PATH, STREAMED, UNARY_BY_PATH
 from raftkv.proxy.namespace import Namespace, Translation
 
 RANGE = b"/etcdserverpb.KV/Range"
@@ -54,3 +55,20 @@ def test_messages_in_pieces_and_messages_that_are_none() -> None:
     for bad in (frame(encode(m.RangeRequest())), frame(b"\xff"), b"\x01\0\0\0\0", b"\0\xff\0\0\0"):
         with pytest.raises(ApiError):
             Translation(Namespace(b"n/"), RANGE, 1000).put_in(bad)
+
+
+def test_a_streamed_range_stays_in_the_namespace() -> None:
+    namespace = Namespace(b"n/")
+    asked = namespace.put_in(RANGE_STREAM_PATH, encode(m.RangeRequest(b"k", b"\0")))
+    assert asked == encode(m.RangeRequest(b"n/k", b"n0"))
+    outer, inner = (
+        encode(m.RangeStreamResponse(m.RangeResponse(kvs=[m.KeyValue(key)])))
+        for key in (b"n/k", b"k")
+    )
+    assert namespace.take_out(RANGE_STREAM_PATH, outer) == inner
+
+
+def test_every_method_on_keys_is_translated() -> None:
+    services = (b"/etcdserverpb.KV/", b"/etcdserverpb.Watch/", b"/v3lockpb.", b"/v3electionpb.")
+    paths = [path for path in (*UNARY_BY_PATH, *STREAMED) if path.startswith(services)]
+    assert [p for p in paths if not Namespace(b"n/").concerns(p)] == [b"/etcdserverpb.KV/Compact"]
