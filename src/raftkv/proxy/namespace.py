@@ -205,6 +205,10 @@ class Translation:
         """
         return _each(self._answers, data, self._path, self._namespace.take_out)
 
+    def forget_answer(self) -> None:
+        """Drop the beginning of a message whose rest will not come."""
+        self._answers = MessageReader(ANSWER_BYTES_MAX)
+
 
 def _each(
     reader: MessageReader, data: bytes, path: bytes, change: Callable[[bytes, bytes], bytes]

@@ -286,6 +286,13 @@ class _Call:
         """See ``Passage``."""
         return bytes(self.request or b"")
 
+    def forget_answer(self) -> None:
+        """Drop what was held back of an answer: another member's is no sequel to it."""
+        if self.held is not None:
+            self.held.clear()
+        if self.translation is not None:
+            self.translation.forget_answer()
+
     def answered(self, stream: ClientStream) -> None:
         """See ``Passage``."""
         self.codec.pass_answer(self, stream)
@@ -494,6 +501,7 @@ class ProxyCodec:
         is_safe = call.head.path in SAFE and not call.has_answer
         may_repeat = call.request is not None and (not was_sent or is_safe)
         if may_repeat and call.tries <= len(self._proxy.directory.endpoints):
+            call.forget_answer()
             self._send(call)
         else:
             self._fail(call, "etcdserver: connection to the member was lost")
