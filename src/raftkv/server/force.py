@@ -30,11 +30,13 @@ def force(opened: Opened, context: ssl.SSLContext | None) -> None:
     membership = read_membership(boot)
     others = [m for m in membership.members.values() if m.member_id != opened.member_id]
     answering = [m for m in others if not m.is_learner and _answers(m, context)]
-    if 2 * (len(answering) + 1) > len(membership.voters) > 1:
-        names = ", ".join(f"{m.member_id:x} {m.name}" for m in answering)
+    living = [f"{m.member_id:x} {m.name}" for m in answering]
+    if opened.member_id in membership.voters:  # a learner makes no majority
+        living.append("this member")
+    if answering and 2 * len(living) > len(membership.voters):
         raise ConfigError(
-            f"--force-new-cluster: {names or 'this member'} and this member are a majority of "
-            f"{len(membership.voters)}: the cluster is not lost, start it without this flag",
+            f"--force-new-cluster: {' and '.join(living)}: a majority of "
+            f"{len(membership.voters)} answers, so the cluster is not lost, start it without this flag",
         )
     try:
         forced = force_alone(boot)

@@ -12,7 +12,7 @@ import pytest
 
 from kvclient import Client
 from tests.integration.daemon.test_restore import control, promoted
-from tests.kit.servers import SOURCES, Cluster, Process, is_healthy
+from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
 FLAG = "--force-new-cluster"
@@ -88,6 +88,22 @@ def test_refused_while_a_majority_lives(tmp_path: Path) -> None:
         assert "the cluster is not lost" in done.stderr
         member.start()
         cluster.wait_healthy()
+
+
+def test_a_learner_is_refused_while_the_only_voter_lives(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        voter = cluster.members[0]
+        url, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+        client.member_add([peer], is_learner=True)
+        learner = cluster.add_member("l", url, peer, {voter.name: voter.peer_url, "l": peer})
+        learner.arguments += ["--initial-cluster-state", "existing"]
+        learner.start()
+        cluster.wait_healthy()
+        learner.stop()
+        learner.arguments.append(FLAG)
+        learner.start()
+        wait_for(lambda: "the cluster is not lost" in learner.log.read_text(), 20, "the refusal")
+        assert client.put(b"still", b"served")
 
 
 @pytest.mark.parametrize("what", ["nothing", "etcd"])
