@@ -235,7 +235,7 @@ class StreamedCall:
             self.finish(internal_error(error))
 
     def end(self) -> None:
-        """The client will send no more; a watch ends with that, other calls are answered first."""
+        """The client will send no more; what it has sent is answered first."""
         if self._backlog:
             self._has_ended = True
         elif self.on_half_close is not None:

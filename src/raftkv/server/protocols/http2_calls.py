@@ -318,6 +318,7 @@ class Http2Calls:
         if head.route == WATCH_PATH:
             watch = WatchStream(host, stream, caller, needs_leader=_needs_leader(head))
             stream.on_message = watch.receive
+            stream.on_half_close = _ignore
             stream.on_close = watch.close
         elif head.route == KEEP_ALIVE_PATH:
             keeping = KeepAliveStream(host, stream, caller, needs_leader=_needs_leader(head))

@@ -102,3 +102,12 @@ def test_what_is_no_message_is_told_so(path: bytes, caplog: pytest.LogCaptureFix
     assert stream.headers[b"grpc-status"] == b"13"
     assert stream.headers[b"grpc-message"].startswith(b"grpc: ")
     assert not caplog.records, "it is the client's mistake, not ours"
+
+
+def test_a_watch_goes_on_when_its_client_has_said_all() -> None:
+    client = ClientEnd(ClientPolicy(), speaks_http2=True)
+    stream = call(client, WATCH, encode(m.WatchRequest(m.WatchCreateRequest(b"k"))), end=True)
+    assert not stream.is_ended
+    assert client.host.machine.hub.watchers_count == 1
+    client.abort()
+    assert client.host.machine.hub.watchers_count == 0
