@@ -18,6 +18,8 @@ from raftkv.auth.passwords import hash_password
 from raftkv.auth.state import REQUESTS, ROOT, AuthOp
 from raftkv.replica.codecs.commands import encode_auth
 
+NAME_BYTES_MAX: Final = 32_768
+"""Names are keys in a snapshot, and bbolt has no longer ones."""
 _NOBODY: Final = b"$2a$%02d$Q9JiWw0Hh2Y5m0pYbRz1QuY1qFj6d7m8bW2gS8f5JpYqXb0i1Vb1K"
 """Checked in place of an unknown user's hash, so that answers take equally long."""
 
@@ -39,9 +41,19 @@ disable = _writer(AuthOp.DISABLE)
 user_delete = _writer(AuthOp.USER_DELETE)
 user_grant_role = _writer(AuthOp.USER_GRANT_ROLE)
 user_revoke_role = _writer(AuthOp.USER_REVOKE_ROLE)
-role_add = _writer(AuthOp.ROLE_ADD)
 role_delete = _writer(AuthOp.ROLE_DELETE)
 role_revoke_permission = _writer(AuthOp.ROLE_REVOKE_PERMISSION)
+
+
+def _check_name(name: str) -> None:
+    if len(name.encode()) > NAME_BYTES_MAX:
+        raise errors.REQUEST_TOO_LARGE.copy()
+
+
+def role_add(host: Host, call: Call, data: bytes) -> None:
+    """RoleAdd."""
+    _check_name(decode_request(ma.AuthRoleAddRequest, data).name)
+    propose(host, call, encode_auth(AuthOp.ROLE_ADD, data))
 
 
 def role_grant_permission(host: Host, call: Call, data: bytes) -> None:
@@ -62,6 +74,7 @@ def user_add(host: Host, call: Call, data: bytes) -> None:
     request = decode_request(ma.AuthUserAddRequest, data)
     if not request.name:
         raise errors.USER_EMPTY.copy()
+    _check_name(request.name)
     if request.options is not None and request.options.no_password:
         request.password = request.hashedPassword = ""
         propose(host, call, encode_auth(AuthOp.USER_ADD, encode(request)))

@@ -525,3 +525,14 @@ def test_what_is_done_is_not_repeated_because_users_change_meanwhile(
     member = secured(Busy)
     assert member.call(name, request_, ROOT).error is None
     assert member.count == 1
+
+
+@pytest.mark.parametrize(
+    ("method", "kind"), [("UserAdd", ma.AuthUserAddRequest), ("RoleAdd", ma.AuthRoleAddRequest)]
+)
+def test_a_name_that_etcd_cannot_store_is_refused(method: str, kind: Any) -> None:
+    member, longest = OneMember(), "\xe9" * 16_384
+    member.must(method, kind(longest), ma.HeaderOnly)
+    error = member.call(method, kind(longest + "x")).error
+    assert error is not None
+    assert error.code == Code.INVALID_ARGUMENT
