@@ -160,7 +160,14 @@ class _Passage:
             return
         self._reply.send(piece)
         if self._reply.pending_bytes() > PENDING_BYTES_MAX:
+            self._cut_off()
+
+    def _cut_off(self) -> None:
+        """A client that waits sees its stream end, and asks again; no other answer may look whole."""
+        if "wait=" in self._request.query:
             self._reply.finish()
+        else:
+            self._reply.abort()
 
     def end(self) -> None:
         """The answer is complete."""
@@ -176,7 +183,7 @@ class _Passage:
             return
         if has_begun and self._pieces is None:
             self._is_over = True
-            self._reply.finish()  # a client that follows a stream sees it end, and asks again
+            self._cut_off()
             return
         endpoint = self._candidates[self._tried - 1]
         _LOG.warning("no answer from %s to %s", endpoint, self._request.method)

@@ -1,0 +1,27 @@
+"""Answers in pieces that the proxy cannot pass on to their end."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from raftkv.api.pages.http import HttpRequest
+from raftkv.proxy.reverse import PENDING_BYTES_MAX, ReverseProxy
+
+
+@pytest.mark.parametrize("is_slow", [True, False])
+@pytest.mark.parametrize(("query", "ends_in_order"), [("", False), ("wait=true", True)])
+def test_only_a_wait_ends_as_if_it_were_whole(
+    query: str, ends_in_order: bool, is_slow: bool
+) -> None:
+    directory, upstream = Mock(candidates=lambda _: ("http://member",)), Mock()
+    reply = Mock(pending_bytes=lambda: PENDING_BYTES_MAX + is_slow)
+    request = HttpRequest("GET", "/v2/keys/", query, {}, b"")
+    ReverseProxy(directory, upstream, is_readonly=False).handle(request, reply)
+    sink = upstream.request.call_args.args[-1]
+    sink.begin(200, [], has_length=False)
+    sink.body(b"{")
+    if not is_slow:
+        sink.fail(was_sent=True, has_begun=True)
+    assert (reply.finish.called, reply.abort.called) == (ends_in_order, not ends_in_order)
