@@ -19,6 +19,10 @@ from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
 
 
+def _count_bytes(rows: list[tuple[bytes, bytes]]) -> int:
+    return sum(len(key) + len(value) for key, value in rows)
+
+
 class Twin:
     """The copy under way."""
 
@@ -39,6 +43,8 @@ class Twin:
         self._tables = list(Table)
         self._cursor = b""
         self._uncommitted_bytes = 0
+        self._due_bytes = 0
+        """By how much the rows have grown ahead of the cursor, less what ``keep_up`` has copied."""
 
     @property
     def is_complete(self) -> bool:
@@ -51,27 +57,39 @@ class Twin:
         Raises:
             StorageError: the disk refused.
         """
-        if not self._tables:
-            return 0
+        size = self._copy_rows() if self._tables else 0
+        if not size:
+            del self._tables[:1]
+            self._cursor = b""
+        return size
+
+    def keep_up(self) -> None:
+        """Copy as much as was appended, or a copy that is slower than the writers never ends.
+
+        Only after all writes of the original have been followed.
+        """
+        while self._due_bytes > 0 and self._tables[:1] == [Table.ROWS]:
+            self._due_bytes -= self._copy_rows() or self._due_bytes
+
+    def _copy_rows(self) -> int:
+        """The next rows of the present table; 0 bytes at its end."""
         table = self._tables[0]
         rows = self._original.rows_after(
             table, self._cursor, limits.SLICE_ROWS, limits.SLICE_BYTES
         )
-        if rows:
-            if table is Table.META:  # the new environment has its first rows already
-                self._environment.write_rows((table, key, value) for key, value in rows)
-            else:
-                self._environment.append_rows(table, rows)
-            self._cursor = rows[-1][0]
-            size = sum(len(key) + len(value) for key, value in rows)
-            self._uncommitted_bytes += size
-            if self._uncommitted_bytes >= limits.COMMIT_EVERY_BYTES:
-                self._uncommitted_bytes = 0
-                self._environment.commit()
-            return size
-        del self._tables[0]
-        self._cursor = b""
-        return 0
+        if not rows:
+            return 0
+        if table is Table.META:  # the new environment has its first rows already
+            self._environment.write_rows((table, key, value) for key, value in rows)
+        else:
+            self._environment.append_rows(table, rows)
+        self._cursor = rows[-1][0]
+        size = _count_bytes(rows)
+        self._uncommitted_bytes += size
+        if self._uncommitted_bytes >= limits.COMMIT_EVERY_BYTES:
+            self._uncommitted_bytes = 0
+            self._environment.commit()
+        return size
 
     def _is_copied(self, table: Table, key: bytes) -> bool:
         if table not in self._tables:
@@ -82,6 +100,8 @@ class Twin:
         """New revisions were appended to the original."""
         if rows and self._is_copied(Table.ROWS, rows[0][0]):
             self._environment.append_rows(Table.ROWS, rows)
+        elif self._tables[:1] == [Table.ROWS]:
+            self._due_bytes += _count_bytes(rows)
 
     def follow(self, rows: list[RowWrite]) -> None:
         """These rows of the original were written or deleted."""

@@ -443,6 +443,7 @@ class FlushThread(_Worker):
                 twin.follow_rows(slice_rows)
             if others:
                 twin.follow(others)
+            twin.keep_up()
             if commit and twin.is_complete:
                 twin.commit()
         except BackendNoSpaceError:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backend import schema
+from raftkv.backend import limits, schema
 from raftkv.backend.environment import Environment, RowWrite
 from raftkv.backend.schema import Table
 from raftkv.backend.twin import Twin
@@ -47,6 +47,7 @@ def test_the_copy_follows(tmp_path: Path, seed: int) -> None:
         if twin is not None:
             twin.follow_rows(rows)
             twin.follow(others)
+            twin.keep_up()
 
     for _ in range(100):
         write(None)
@@ -66,6 +67,23 @@ def test_the_copy_follows(tmp_path: Path, seed: int) -> None:
     copy = Environment(tmp_path / "store.defrag")
     assert contents(copy) == contents(original)
     assert copy.size_bytes() <= original.size_bytes()
+
+
+def test_the_copy_ends_however_fast_the_original_grows(tmp_path: Path) -> None:
+    original = Environment(tmp_path / "store")
+    twin = Twin(original, tmp_path / "store.defrag")
+    count = 2 * limits.SLICE_ROWS
+    for first in range(0, 40 * count, count):
+        rows = [(i.to_bytes(8, "big"), bytes(10)) for i in range(first, first + count)]
+        original.append_rows(Table.ROWS, rows)
+        twin.follow_rows(rows)
+        twin.keep_up()
+        twin.copy_slice()
+    original.commit()
+    twin.commit()
+    twin.close()
+    assert twin.is_complete
+    assert contents(Environment(tmp_path / "store.defrag")) == contents(original)
 
 
 def test_space_comes_back(tmp_path: Path) -> None:
