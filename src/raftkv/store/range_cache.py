@@ -41,7 +41,7 @@ class RangeCache:
         if revision != store.revision:
             if not store.is_unchanged_since(revision, request.key, request.range_end):
                 del self._bodies[question]
-                self._size_bytes -= len(body)
+                self._size_bytes -= _count_bytes(question, body)
                 return None
             self._bodies[question] = (store.revision, body)
         self._bodies.move_to_end(question)
@@ -49,21 +49,26 @@ class RangeCache:
 
     def keep(self, request: RangeRequest, body: bytes) -> None:
         """Remember an answer of the store that was asked last, put together just now."""
-        store, size = self._store, len(body)
+        store, question = self._store, _question(request)
+        size = _count_bytes(question, body)
         if (
             store is None
             or request.revision > 0
-            or not limits.CACHED_BYTES_MIN <= size <= limits.CACHE_BYTES_MAX // 4
+            or len(body) < limits.CACHED_BYTES_MIN
+            or size > limits.CACHE_BYTES_MAX // 4
+            or question in self._bodies
         ):
-            return
-        question = _question(request)
-        if question in self._bodies:
             return
         self._bodies[question] = (store.revision, body)
         self._size_bytes += size
         while self._size_bytes > limits.CACHE_BYTES_MAX:
-            _, (_, oldest) = self._bodies.popitem(last=False)
-            self._size_bytes -= len(oldest)
+            oldest, (_, its_body) = self._bodies.popitem(last=False)
+            self._size_bytes -= _count_bytes(oldest, its_body)
+
+
+def _count_bytes(question: _Question, body: bytes) -> int:
+    """The ends of a range may be longer than all that lies between them."""
+    return len(question[0]) + len(question[1]) + len(body)
 
 
 def _question(request: RangeRequest) -> _Question:

@@ -83,6 +83,16 @@ def test_another_store_begins_anew() -> None:
         assert ask(cache, store, REQUESTS[0])[1]
 
 
+def test_long_questions_count_as_well() -> None:
+    store, cache = KeyValueStore(NoRows()), RangeCache()
+    put(store, b"a", 20_000)
+    requests = [RangeRequest(b"a", b"b%d" % number + bytes(1 << 20)) for number in range(20)]
+    for request in requests:
+        ask(cache, store, request)
+    assert ask(cache, store, requests[-1])[1]
+    assert not ask(cache, store, requests[0])[1]
+
+
 def test_memory_is_bounded() -> None:
     store, cache = KeyValueStore(NoRows()), RangeCache()
     for number in range(100):
@@ -90,6 +100,6 @@ def test_memory_is_bounded() -> None:
     for first in range(90):
         ask(cache, store, RangeRequest(b"a/%02d" % first, b"a0"))
     assert cache._size_bytes <= CACHE_BYTES_MAX
-    assert cache._size_bytes == sum(len(body) for _, body in cache._bodies.values())
+    assert cache._size_bytes >= sum(len(body) for _, body in cache._bodies.values())
     assert ask(cache, store, RangeRequest(b"a/89", b"a0"))[1]
     assert not ask(cache, store, RangeRequest(b"a/00", b"a0"))[1]
