@@ -23,6 +23,7 @@ MESSAGE_BYTES_MAX: Final = (1 << 32) - 1
 _LOG: Final = logging.getLogger("raftkv.http2")
 _TRAILERS_OK: Final = grpc.TRAILERS_OK
 _RESPONSE_HEADERS: Final = grpc.RESPONSE_HEADERS
+_NO_REQUEST: Final = ApiError(Code.INTERNAL, "grpc: the call ended without a whole request")
 
 
 class UnaryCall:
@@ -238,6 +239,8 @@ class StreamedCall:
         """The client will send no more; what it has sent is answered first."""
         if self._backlog:
             self._has_ended = True
+        elif self.takes_one and self.on_message is not None:
+            self.finish(_NO_REQUEST)
         elif self.on_half_close is not None:
             self.on_half_close()
         elif self.on_close is not None:

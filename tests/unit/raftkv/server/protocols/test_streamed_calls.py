@@ -11,6 +11,7 @@ from etcdwire.http import grpc
 from etcdwire.http.http2_client import ClientStream
 from etcdwire.protobuf import encode
 from kvclient.connections.connection import request_headers
+from raftkv.api.services import STREAMED
 from raftkv.server.limits import MESSAGES_PER_TURN
 from raftkv.server.settings.client_policy import ClientPolicy
 from tests.kit.client_end import ClientEnd
@@ -102,6 +103,12 @@ def test_what_is_no_message_is_told_so(path: bytes, caplog: pytest.LogCaptureFix
     assert stream.headers[b"grpc-status"] == b"13"
     assert stream.headers[b"grpc-message"].startswith(b"grpc: ")
     assert not caplog.records, "it is the client's mistake, not ours"
+
+
+@pytest.mark.parametrize("path", [path for path in STREAMED if STREAMED[path] == "server_stream"])
+def test_a_call_without_its_request_ends(path: bytes) -> None:
+    stream = call(ClientEnd(ClientPolicy(), speaks_http2=True), path, end=True)
+    assert stream.headers[b"grpc-status"] == b"13"
 
 
 def test_a_watch_goes_on_when_its_client_has_said_all() -> None:
