@@ -15,12 +15,16 @@ from etcdwire import messages_lock as lm
 from etcdwire.errors import EMPTY_KEY, ApiError, Code
 from etcdwire.http.grpc import FramingError, MessageReader, frame
 from etcdwire.key_ranges import prefix_end
+from etcdwire.own_services.audit import AUDIT_PATH
+from etcdwire.own_services.usage import REQUESTS_PATH, USAGE_PATH
 from etcdwire.protobuf import decode, encode
 
 ANSWER_BYTES_MAX: Final = 0x7FFF_FFFF
 """Answers are changed whole, as etcd's proxy reads them whole."""
 EDGE: Final = b"\x00"
 """As a range's end: everything from the key on."""
+SHOW_ALL_KEYS: Final = frozenset((USAGE_PATH, REQUESTS_PATH, AUDIT_PATH))
+"""Methods of our own that name keys, and that no namespace can confine."""
 
 
 class Namespace:

@@ -18,8 +18,9 @@ from pathlib import Path
 import pytest
 
 from etcdwire import messages as m
-from kvclient import Client, ClientTLS, KeptLease, Lock, Unavailable, Watch
+from kvclient import Client, ClientTLS, KeptLease, Lock, RequestError, Unavailable, Watch
 from raftkv.api.versions import API_VERSION
+from raftkv.proxy.namespace import SHOW_ALL_KEYS
 from tests.conformance.api import runner
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
@@ -136,6 +137,9 @@ def test_a_namespace_is_not_seen_by_its_clients(cluster: Cluster, tmp_path: Path
         assert b"mine" in shown
         assert b"theirs" not in shown
         assert all(outside.get(b"team/" + key) is not None for key in shown)
+        for path in SHOW_ALL_KEYS:
+            with pytest.raises(RequestError, match="outside the proxy's namespace"):
+                client.call(path, m.StatusRequest(), m.StatusResponse)
         watch = Watch(client, b"", b"\0", revision)
         outside.put(b"team/other", b"3")
         events = islice(watch.events(), 2)

@@ -34,7 +34,7 @@ from raftkv.api.pages.http import TEXT, HttpRequest, split_target
 from raftkv.api.services import STREAMED
 from raftkv.proxy.directory import Directory
 from raftkv.proxy.grpc_link import UNSENT_BYTES_MAX, Headers, Link
-from raftkv.proxy.namespace import Namespace, Translation
+from raftkv.proxy.namespace import SHOW_ALL_KEYS, Namespace, Translation
 from raftkv.proxy.reverse import ReverseProxy
 from raftkv.proxy.upstream import Timeouts, Upstream
 from raftkv.server.process.event_loop import new_event_loop
@@ -408,7 +408,11 @@ class ProxyCodec:
             encoding = head.headers.get(b"grpc-encoding", b"")
             call.translation = Translation(namespace, head.path, REQUEST_BYTES_MAX, encoding)
         self._calls[stream_id] = call
-        self._send(call)
+        if namespace is not None and head.path in SHOW_ALL_KEYS:
+            text = "this would show keys outside the proxy's namespace: ask a member"
+            self._fail(call, text, Code.FAILED_PRECONDITION)
+        else:
+            self._send(call)
 
     def on_data(self, stream_id: int, data: bytes) -> None:
         """A piece of a call."""
