@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import gc
+import signal
 import sys
 
 
 def main() -> None:
     """Run the daemon."""
+    hang_up = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # it may be meant for an audit log
     gc.disable()  # it would look through all that is loaded again and again: a fifth of a start
     from raftkv.server.main import run  # noqa: PLC0415
 
     gc.freeze()
     gc.enable()
+    signal.signal(signal.SIGHUP, hang_up)
     sys.exit(run(sys.argv[1:]))
 
 

@@ -125,6 +125,8 @@ class _Daemon:
     def run(self) -> int:
         """Check, open, serve, stop."""
         config = self._config
+        if config.audit is not None:  # logrotate does not wait for a start
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)
         is_restart = data_dir.has_member(config)
         if not is_restart:
             check_first_start(config)
@@ -133,7 +135,8 @@ class _Daemon:
         contexts = load_contexts(config)
         bound = bind_all(config)
         if config.audit is not None:
-            self._audit_log = AuditLog(config.audit)
+            self._audit_log = log = AuditLog(config.audit)
+            signal.signal(signal.SIGHUP, lambda *_: log.reopen())
         known: list[Member] = []
         if not is_restart:
             if config.is_new_cluster:

@@ -315,3 +315,22 @@ def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:
         assert missing.returncode == 1
         assert "The changes that m1 carried out are missing" in missing.stderr
         assert len(missing.stdout.splitlines()) == 3
+
+
+def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
+    """It cannot open a pipe that nobody reads, so its start waits there."""
+    file = tmp_path / "audit"
+    os.mkfifo(file)
+    cluster = Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",))
+    cluster.make_members(["m0"])
+    member = cluster.members[0]
+    member.start()
+    try:
+        assert member.process is not None
+        files = Path(f"/proc/{member.process.pid}/fd")
+        wait_for(lambda: any(one.is_socket() for one in files.iterdir()), 60, "it binds its ports")
+        member.process.send_signal(signal.SIGHUP)
+        with os.fdopen(os.open(file, os.O_RDONLY | os.O_NONBLOCK)):
+            cluster.wait_healthy()
+    finally:
+        cluster.kill()
