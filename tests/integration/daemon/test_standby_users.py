@@ -15,6 +15,7 @@ from tests.integration.daemon.test_standby import standby_command, standby_of, w
 from tests.integration.daemon.test_standby_of_lost_primary import (
     ROOT,
     guarded_pair,
+    lose_data,
     read,
     wait_told,
 )
@@ -182,3 +183,31 @@ def test_a_standby_outlasts_a_break_without_its_password(
         with primary.client(**ROOT) as source:
             source.put("a", "2")
         wait_for(lambda: read(standby) == b"2", 20, "it follows again")
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("name", ["ann", "bob"])
+def test_as_many_changes_of_users_hide_no_others(engine: str, name: str, tmp_path: Path) -> None:
+    """The primary goes back while the standby is away, and gets another user or password."""
+
+    def set_up(user: str, password: str) -> None:
+        with primary.client() as source:
+            source.put("a", "1")
+            source.user_add("root", "secret")
+            source.user_grant_role("root", "root")
+            source.user_add(user, password)
+
+    with Cluster(engine, tmp_path) as primary:
+        set_up("ann", "old")
+        with standby_of(primary, tmp_path / "standby") as standby:
+            wait_for(lambda: promote(standby, "--dry-run") == 0, 60, "it follows")
+            standby.kill()
+            lose_data(primary)
+            primary.start_members()
+            set_up(name, "new")
+            standby.start_members()
+            wait_for(lambda: promote(standby) == 0, 60, "it takes over")
+            with standby.client() as client:
+                client.auth_enable()
+            with standby.client(username=name, password="new") as client:
+                assert client.user_get(name) == ()

@@ -91,7 +91,7 @@ class Follower(threading.Thread):
         """The only one in which this attempt counts: a later leader has begun another one."""
         self._is_broken = False
         """Whether a command was lost: what follows on it would be refused."""
-        progress.is_doubted = True
+        progress.is_doubted = progress.are_users_doubted = True
         self._differences: dict[int, str] = {}
         """What a comparison has found, by the number of the copy."""
 
@@ -127,6 +127,7 @@ class Follower(threading.Thread):
                 self._note(f"{type(error).__name__}: {error}")
             if not is_refused:  # a login that ends breaks no connection
                 self._progress.is_doubted, self._progress.is_comparison_futile = True, False
+                self._progress.are_users_doubted = True
             if self._host.machine.kv.revision != before:
                 pause_s = PAUSE_S
             self._is_over.wait(pause_s)
@@ -303,6 +304,7 @@ class Follower(threading.Thread):
             keep_former_data(self._host, standing, self._folder, snapshot.stat().st_size)
             self._demand_going_on(backlog)
             state = self._begin(source_id)
+            self._progress.are_users_doubted = False
             proposals = Proposals(self._host, term=self._term)
             copy = Copy(state.number, source_id, proposals.submit)
             import_file(snapshot, copy)

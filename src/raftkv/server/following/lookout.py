@@ -186,12 +186,22 @@ class Lookout(threading.Thread):
         if command != StandbyCommand(StandbyOp.ROWS, here.number):
             self._bring(here, command, is_whole=is_whole)
         if is_due:  # last: users need the role root and room, and nothing is to wait for them
-            if has_changed(source.client, here.auth):
-                with self._download.fetch(source.save_snapshot) as snapshot:
+            self._bring_users(here, is_whole=is_whole)
+            self._rest_at_s = time.monotonic() + REST_EVERY_S
+
+    def _bring_users(self, here: _Here, *, is_whole: bool) -> None:
+        progress = self._progress
+        # The doubt ends first: a break that comes meanwhile raises it again.
+        is_doubted, progress.are_users_doubted = progress.are_users_doubted, False
+        try:
+            if has_changed(self.source.client, here.auth, is_doubted=is_doubted):
+                with self._download.fetch(self.source.save_snapshot) as snapshot:
                     users = read_users(snapshot)
                 command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
                 self._bring(here, command, is_whole=is_whole)
-            self._rest_at_s = time.monotonic() + REST_EVERY_S
+        except Exception:
+            progress.are_users_doubted |= is_doubted
+            raise
 
     def _bring(self, here: _Here, command: StandbyCommand, *, is_whole: bool) -> None:
         self._ask_primary(here)  # another cluster may have answered since

@@ -35,6 +35,8 @@ class Progress:
         """From then on the primary counts as one that has the history that is here."""
         self.is_doubted = False
         """Whether the primary may have been replaced since all rows were compared, or copied."""
+        self.are_users_doubted = False
+        """The same for users: a primary that was restored counts their changes again."""
         self.is_comparison_futile = False
         """Whether attempts to end that doubt come to nothing, so that no promotion waits for them."""
         self.turn = threading.Lock()

@@ -10,6 +10,7 @@ from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
 from kvclient import Client, RequestError
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.reader import Database
+from raftkv.server.following.comparison import READ_BYTES_MAX
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.source import database_bytes
 
@@ -17,21 +18,28 @@ _KINDS = {"read": 0, "write": 1, "readwrite": 2}
 _AUTHENTICATE = b"/etcdserverpb.Auth/Authenticate"
 
 
-def has_changed(client: Client, auth: AuthState) -> bool:
+def has_changed(client: Client, auth: AuthState, *, is_doubted: bool = False) -> bool:
     """Whether the primary has other users, roles or passwords than we do.
 
     etcd 3.4 does not count changes: there a password that changed alone is not noticed.
+    ``is_doubted``: it may have been restored, so an equal count proves nothing. Only a snapshot has
+    passwords, and that of a small primary is worth fetching for them.
     """
+    if is_doubted and auth.users and client.status().db_size_in_use_bytes <= READ_BYTES_MAX:
+        return True
     try:
         status = client.auth_status()
     except RequestError as error:
         if error.code != Code.UNIMPLEMENTED:
             raise
     else:
-        return (status.enabled, status.revision) != (auth.enabled, auth.revision)
+        is_counted = (status.enabled, status.revision) != (auth.enabled, auth.revision)
+        return is_counted or (is_doubted and _has_other_rights(client, auth))
     client.log_in_again()
-    if _asks_for_users(client) != auth.enabled:
-        return True
+    return _asks_for_users(client) != auth.enabled or _has_other_rights(client, auth)
+
+
+def _has_other_rights(client: Client, auth: AuthState) -> bool:
     users = {name: sorted(client.user_get(name)) for name in client.user_list()}
     if users != {name: sorted(user.roles) for name, user in auth.users.items()}:
         return True
