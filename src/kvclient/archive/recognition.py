@@ -28,13 +28,15 @@ READ_BYTES_MAX: Final = 16 << 20
 
 
 def read_newest_keys(
-    folder: Path, is_wanted: Callable[[bytes], bool] = lambda _: True
+    folder: Path, is_wanted: Callable[[bytes], bool] = lambda _: True, until: int = 0
 ) -> tuple[int, dict[bytes, m.KeyValue | None]]:
     """The last revision, and what the wanted keys that were written last are there; None if deleted.
 
     Nothing before a gap or a damaged segment counts: it may have been changed within that.
+    ``until``: segments that end later are left out, as the caller does not use them.
     """
-    spans = sorted(list_spans(folder), key=lambda span: span.last, reverse=True)[:SEGMENTS_MAX]
+    used = (span for span in list_spans(folder) if not until or span.last <= until)
+    spans = sorted(used, key=lambda span: span.last, reverse=True)[:SEGMENTS_MAX]
     last = end = spans[0].last if spans else 0
     keys: dict[bytes, m.KeyValue | None] = {}
     size = 0
@@ -59,14 +61,17 @@ def read_newest_keys(
 
 
 def has_other_keys(
-    client: Client, folder: Path, is_wanted: Callable[[bytes], bool] = lambda _: True
+    client: Client,
+    folder: Path,
+    is_wanted: Callable[[bytes], bool] = lambda _: True,
+    until: int = 0,
 ) -> bool:
     """Whether one of the wanted keys that were archived last differs, unless that is compacted.
 
     Raises:
         Unavailable: the cluster does not answer.
     """
-    last, keys = read_newest_keys(folder, is_wanted)
+    last, keys = read_newest_keys(folder, is_wanted, until)
     for key, row in keys.items():
         try:
             found = client.range(m.RangeRequest(key, revision=last)).kvs

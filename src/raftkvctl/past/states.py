@@ -188,8 +188,8 @@ def demand_same(
         is_behind
         or here != newest
         or not (newest or has_id)
-        or has_other_keys(client, folder)
-        or has_other_keys(client, folder, lambda key: is_within(key, *span))
+        or has_other_keys(client, folder, until=last)
+        or has_other_keys(client, folder, lambda key: is_within(key, *span), last)
     ):
         whose = (
             f"{folder} is of this cluster before it was restored, or began again"

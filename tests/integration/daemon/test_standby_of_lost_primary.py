@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire.changes.segments import name_segment
 from etcdwire.messages import PutRequest, RequestOp, TxnRequest
 from kvclient import Client, RequestError
 from kvclient.archive.chain import find_end
@@ -569,8 +570,9 @@ def test_the_same_last_change_hides_no_other_history_from_an_archive(
 
 
 @pytest.mark.parametrize("is_former", [True, False])
+@pytest.mark.parametrize("is_damaged", [True, False])
 def test_who_may_read_one_prefix_tells_the_archive_of_a_former_life(
-    tmp_path: Path, *, is_former: bool
+    tmp_path: Path, *, is_former: bool, is_damaged: bool
 ) -> None:
     def fill(life: str) -> None:
         with primary.client() as client:
@@ -585,6 +587,8 @@ def test_who_may_read_one_prefix_tells_the_archive_of_a_former_life(
             wait_for(lambda: find_end(list_spans(changes)) == 4, 20, "it has archived")
         finally:
             stop_archive(archiver)
+        if is_damaged:
+            (changes / name_segment(5, 6)).touch()
         if is_former:
             lose_data(primary)
             primary.start_members()
