@@ -7,6 +7,8 @@ import glob
 import gzip
 import stat
 import zlib
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
@@ -42,8 +44,9 @@ class RotatedError(OSError):
 class AuditFiles:
     """Implements ``host.AuditSearch``. Files keep their number when they are renamed."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, count_unwritten: Callable[[], int] = int) -> None:
         self._path = Path(path)
+        self._count_unwritten = count_unwritten
 
     def search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> Found:
         """Look through one piece: of the newest file, or where the last one ended.
@@ -51,6 +54,11 @@ class AuditFiles:
         Raises:
             OSError: the disk does not give it, or it was rotated.
         """
+        unwritten = 0 if file_id else self._count_unwritten()
+        found = self._search(wanted, since_ms, file_id, offset)
+        return replace(found, dropped=found.dropped + unwritten)
+
+    def _search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> Found:
         files = self._list(since_ms)
         if not files:
             return Found([])

@@ -59,7 +59,9 @@ class AuditLog(threading.Thread):
         super().__init__(name="raftkv-audit", daemon=True)
         self.reads = settings.wanted.reads
         self._path = settings.file
-        self.files = AuditFiles(settings.file) if settings.file != "stderr" else None
+        self.files: AuditFiles | None = None
+        if settings.file != "stderr":
+            self.files = AuditFiles(settings.file, self._count_unwritten)
         self._size_max = settings.size_max
         self._former_max = settings.former_max
         self._lines = AuditLines(settings.wanted)
@@ -133,6 +135,13 @@ class AuditLog(threading.Thread):
         if not self._is_awake:
             self._is_awake = True
             self._has_work.set()
+
+    def _count_unwritten(self) -> int:
+        """How many requests no file tells of, because the disk takes nothing; from any thread."""
+        if not self._has_failed:
+            return 0
+        waiting = (self._unwritten, *self._waiting.copy())
+        return sum(data.count(b"\n") for data in waiting) + self._refused - self._reported
 
     def reopen(self) -> None:
         """The file was moved away, as logrotate does: go on in a new one."""
