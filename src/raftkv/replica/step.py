@@ -254,6 +254,10 @@ class Replica(ReplicaViews):
             self._effects.install_snapshot = InstallSnapshot(*outputs.install)
             outputs.install = None
 
+    def abandon_proposals(self) -> Rejected:
+        """Who still waits for a command when this member stops: the others may yet apply it."""
+        return Rejected(self._proposals.drain(), Rejection.LEADER_CHANGED)
+
     def _reject_pending(self) -> None:
         reads = self._drop_rounds(self._reads.drain())
         waiters = [*self._proposals.drain(), *reads, *self._leases.drain()]

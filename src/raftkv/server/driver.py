@@ -214,6 +214,11 @@ class Driver:
         if changed and self._space.is_full and self.leader_id == self.member_id:
             self.step_down(lambda: None)  # perhaps another one has room
 
+    def end_proposals(self) -> None:
+        """Take no more turns, and end the writes under way: only so they reach the audit log."""
+        self.is_stopping = True
+        notify_rejected(self.replica.abandon_proposals())
+
     def stop_writing(self) -> None:
         """Flush everything and stop the threads; the loop must run no more turns after it."""
         self.is_stopping = True

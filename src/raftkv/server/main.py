@@ -221,6 +221,7 @@ class _Daemon:
         driver.samples = recorder
         start_collecting()
         await self._stopped.wait()
+        driver.end_proposals()
         if self._workers is not None:
             self._workers.stop()
         driver.stop_writing()

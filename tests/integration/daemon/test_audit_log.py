@@ -196,6 +196,8 @@ def test_a_full_disk_holds_nobody_up(tmp_path: Path) -> None:
                 lambda: "cannot write the audit log" in member.log.read_text(), 10, "it says so"
             )
             assert client.get("k99") == b""
+            cluster.wait_published()
+            assert run(["--endpoints", cluster.endpoints[0], "audit", "k99"]) == 1
         assert member.stop() == 0
 
 
@@ -334,3 +336,22 @@ def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
             cluster.wait_healthy()
     finally:
         cluster.kill()
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_write_under_way_at_a_stop_has_its_line(workers: int, tmp_path: Path) -> None:
+    """It has no quorum now, and may be carried out once there is one."""
+    file = tmp_path / "audit.log"
+    flags = (f"--audit-log={file}", f"--workers={workers}")
+    with Cluster("raftkv", tmp_path, size=2, flags=flags) as cluster:
+        leader, other = cluster.members
+        cluster.lead(leader)
+        assert other.process is not None
+        other.process.send_signal(signal.SIGSTOP)
+        with Client(leader.client_url, timeout_s=0.3) as client, pytest.raises(KvClientError):
+            client.put("late", "")
+        started = leader.read_metric('grpc_server_started_total{grpc_method="Put"[^}]*}')
+        before = leader.read_metric("etcd_server_has_leader")
+        assert leader.stop() == 0
+    if started and before:  # else a busy machine let it end or wait before it was proposed
+        assert any(line.get("key") == "late" for line in read_lines(file))
