@@ -146,6 +146,7 @@ class Workers:
         self.is_stopping = True
         for worker in self._all:
             worker.link.close()
+            worker.end_calls()  # while the store is open: a call that ends may read it
 
     def wait(self) -> None:
         """Until they have ended: then nothing uses this member's files any more."""
@@ -249,11 +250,15 @@ class _Worker:
     def _lost(self) -> None:
         self.is_ready = False
         self._door.close()
+        self.end_calls()
+        if not self._pool.is_stopping:
+            self._reaping = self._pool.loop.create_task(self._reap())
+
+    def end_calls(self) -> None:
+        """End those of all connections that it carries."""
         connections, self.connections = self.connections, {}
         for carried in connections.values():
             carried.close()
-        if not self._pool.is_stopping:
-            self._reaping = self._pool.loop.create_task(self._reap())
 
     async def _reap(self) -> None:
         await self._starting
