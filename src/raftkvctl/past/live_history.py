@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
@@ -19,6 +20,8 @@ PAGE_KEYS: Final = 10_000
 """Few pages: for each of them the server counts all keys that follow."""
 ASK_PAUSE_S: Final = 0.05
 """Between two requests for progress: a server does not answer one while the watch is behind."""
+PROGRESS_S: Final = 5.0
+"""Who has not answered a request for progress by then counts as one who never does."""
 ALL_KEYS: Final = (b"\0", b"\0")
 OVERTAKEN: Final = (
     "the cluster compacted these revisions while they were read: run the command again"
@@ -74,23 +77,28 @@ def read_changes(
     """
     if max(first, 2) > last:  # the first revision has no change
         return
-    has_progress = orders_progress(client.status().version)
+    has_progress = _has_progress(client, key)
     # Without progress only the last revision itself shows the end, and it may be any key's.
     watch = Watch(client, *((key, end) if has_progress else ALL_KEYS), first)
-    is_over = threading.Event()
-    if has_progress:
-        threading.Thread(target=_ask_for_progress, args=(watch, is_over), daemon=True).start()
-    try:
-        with contextlib.closing(watch.answers()) as answers:
-            for answer in answers:
-                for event in answer.events:
-                    row = event.kv or m.KeyValue()
-                    if row.mod_revision <= last and is_within(row.key, key, end):
-                        yield event
-                if watch.cursor.next_revision > last:
-                    return
-    finally:
-        is_over.set()
+    asking = _asking_for_progress(watch) if has_progress else contextlib.nullcontext()
+    with asking, contextlib.closing(watch.answers()) as answers:
+        for answer in answers:
+            for event in answer.events:
+                row = event.kv or m.KeyValue()
+                if row.mod_revision <= last and is_within(row.key, key, end):
+                    yield event
+            if watch.cursor.next_revision > last:
+                return
+
+
+def _has_progress(client: Client, key: bytes) -> bool:
+    """Whether requests for progress are answered, and in order: etcd's gRPC proxy drops them."""
+    if not orders_progress(client.status().version):
+        return False
+    watch = Watch(client, key)
+    watch.until_s = time.monotonic() + PROGRESS_S
+    with _asking_for_progress(watch), contextlib.closing(watch.answers()) as answers:
+        return next(answers, None) is not None
 
 
 def find_compacted(client: Client, key: bytes, last: int) -> int:
@@ -132,9 +140,19 @@ def told_to_repeat() -> Iterator[None]:
         raise KvClientError(OVERTAKEN) from None
 
 
-def _ask_for_progress(watch: Watch, is_over: threading.Event) -> None:
-    while not is_over.wait(ASK_PAUSE_S):
-        watch.request_progress()
+@contextlib.contextmanager
+def _asking_for_progress(watch: Watch) -> Iterator[None]:
+    is_over = threading.Event()
+
+    def ask() -> None:
+        while not is_over.wait(ASK_PAUSE_S):
+            watch.request_progress()
+
+    threading.Thread(target=ask, daemon=True).start()
+    try:
+        yield
+    finally:
+        is_over.set()
 
 
 def is_within(key: bytes, first: bytes, end: bytes) -> bool:

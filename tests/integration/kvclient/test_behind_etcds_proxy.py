@@ -11,6 +11,7 @@ import pytest
 
 from etcdwire.errors import Code
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, RequestError
+from raftkvctl.past.live_history import read_changes
 from tests.kit.engines import engine
 from tests.kit.servers import PATIENT_S, Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for
@@ -70,3 +71,11 @@ def test_a_lease_that_has_ended_is_not_kept(proxy: str) -> None:
         client.lease_revoke(lease.lease_id)
         wait_for(lambda: lease.is_lost, PATIENT_S, "it is lost")
         lease.close()
+
+
+def test_the_history_of_a_key_ends_without_progress(proxy: str) -> None:
+    with Client([proxy], timeout_s=5) as client:
+        first = client.put("past", "1")
+        last = client.put("other", "2")
+        changes = read_changes(client, b"past", b"", first, last)
+        assert [event.kv and event.kv.value for event in changes] == [b"1"]
