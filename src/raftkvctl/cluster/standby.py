@@ -19,6 +19,7 @@ PROMOTE_TIMEOUT_S: Final = 60.0
 """The primary stops, and what is missing arrives."""
 ELECTION_S: Final = 10.0
 RETRY_S: Final = 0.2
+NO_READER: Final = "no member that answers reads the primary: this standby may have no quorum, see `endpoint status --cluster`"
 _Answer = TypeVar("_Answer", bound=Message)
 
 
@@ -69,6 +70,7 @@ def _find_reader(options: Options) -> tuple[Options, m.StandbyStatusResponse]:
             continue
         if found.is_reader and _cluster_of(found) == _cluster_of(answer):
             return replace(options, endpoints=(url,)), found
+    answer.error = answer.error or NO_READER
     return options, answer
 
 

@@ -563,6 +563,22 @@ def test_a_standby_that_dies_while_it_takes_over_leaves_one_primary(
                 wait_equal(client, source)
 
 
+def test_a_standby_without_a_quorum_says_so(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        standby_of(primary, tmp_path / "standby", 2) as standby,
+    ):
+        wait_for(lambda: standby_command(standby, "promote", "--dry-run") == 0, 20, "it follows")
+        standby.members[1].kill()
+
+        def is_told() -> bool:
+            return not standby_command(standby, "status") and "quorum" in capsys.readouterr().out
+
+        wait_for(is_told, 20, "it says so")
+
+
 def test_a_promotion_waits_for_the_next_leader(tmp_path: Path) -> None:
     (tmp_path / "primary").mkdir()
     with (
