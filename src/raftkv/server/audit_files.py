@@ -21,6 +21,8 @@ READ_BYTES: Final = 64 << 10
 """What a damaged archive may keep of the bytes before the damage."""
 HEAD_BYTES: Final = 40
 """Have the time of the first line, and no line is shorter."""
+UNREAD_SUFFIXES: Final = (".xz", ".bz2", ".zst", ".lz4", ".lzma", ".lzo", ".zip", ".Z")
+"""Other ways in which logrotate may compress."""
 
 
 @frozen
@@ -101,7 +103,9 @@ def _hash_head(path: Path) -> int:
 
 
 def _read_piece(path: Path, offset: int) -> tuple[bytes, bool]:
-    """Whole lines, and whether the file is an archive that is damaged behind them."""
+    """Whole lines, and whether the file is an archive that cannot be read behind them."""
+    if path.suffix in UNREAD_SUFFIXES:
+        return b"", True
     pieces: list[bytes] = []
     try:
         with _open(path) as file:

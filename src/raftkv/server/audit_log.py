@@ -162,13 +162,18 @@ class AuditLog(threading.Thread):
             is_over = self._is_stopping.wait(GATHER_S)
             self._has_work.clear()
             self._is_awake = False  # what comes from now on sets the event again
-            if self._is_moved:
+            if self._is_moved or self._is_deleted():
                 self._is_moved = False
                 self._reopen()
             if not self._write_all():
                 self._has_work.set()  # try again after a while
             if is_over:
                 return
+
+    def _is_deleted(self) -> bool:
+        """Whether the file has no name any more, while a new one could be made."""
+        is_named = self._path == "stderr" or os.fstat(self._file).st_nlink
+        return not is_named and os.access(Path(self._path).parent, os.W_OK)
 
     def _reopen(self) -> None:
         try:

@@ -111,7 +111,11 @@ def _ask(
             continue
         earliest = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(wanted.since_ms / 1000))
         records = [{**json.loads(line), "member": name} for line in lines]
-        gaps = [f"{piece.damaged} of {name} is damaged" for piece in pieces if piece.damaged]
+        unread = [piece.damaged for piece in pieces if piece.damaged]
+        gaps = [
+            f"{file} of {name} is {'damaged' if file.endswith('.gz') else 'not compressed by gzip'}"
+            for file in unread
+        ]
         if dropped := sum(piece.dropped for piece in pieces):
             gaps.append(f"{name} could not log {dropped} requests")
         return [record for record in records if record["time"] >= earliest], gaps

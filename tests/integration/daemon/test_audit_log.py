@@ -13,10 +13,15 @@ import subprocess
 import sys
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from etcdwire.messages import PutRequest
+from etcdwire.messages_lock import LockRequest, LockResponse
+from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError, put
 from raftkv.api.audit.lines import dropped_line
 from raftkv.server.audit_files import AuditFiles, RotatedError
@@ -25,6 +30,7 @@ from tests.integration.daemon.test_disk_full import fill
 from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
+from tests.kit.wire import Wire
 
 
 def read_lines(file: Path) -> list[dict]:
@@ -348,10 +354,37 @@ def test_a_write_under_way_at_a_stop_has_its_line(workers: int, tmp_path: Path) 
         cluster.lead(leader)
         assert other.process is not None
         other.process.send_signal(signal.SIGSTOP)
-        with Client(leader.client_url, timeout_s=0.3) as client, pytest.raises(KvClientError):
-            client.put("late", "")
-        started = leader.read_metric('grpc_server_started_total{grpc_method="Put"[^}]*}')
-        before = leader.read_metric("etcd_server_has_leader")
+        wire = Wire(leader.client_url)
+        wire.call(b"KV/Put", encode(PutRequest(b"late")), end=True)
+        wire.flush()
+        wait_for(
+            lambda: leader.read_metric("etcd_server_proposals_pending") or read_lines(file),
+            20,
+            "it is under way, or has ended on a busy machine",
+        )
         assert leader.stop() == 0
-    if started and before:  # else a busy machine let it end or wait before it was proposed
-        assert any(line.get("key") == "late" for line in read_lines(file))
+        wire.close()
+    assert [line["key"] for line in read_lines(file)] == ["late"]
+
+
+def test_a_stop_ends_a_waiting_lock_quietly(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster, cluster.client() as client:
+        (member,) = cluster.members
+        wait_for(member.workers, 20, "a worker runs")
+        for lease in (1, 2):
+            client.lease_grant(600, lease)
+        with ThreadPoolExecutor() as pool, Client(cluster.endpoints) as waiter:
+            lock = partial(waiter.call, b"/v3lockpb.Lock/Lock", is_write=True)
+            lock(LockRequest(b"L", 1), LockResponse)
+            pool.submit(lock, LockRequest(b"L", 2), LockResponse)
+            wait_for(lambda: len(client.get_prefix("L/")) == 2, 20, "the second one waits")
+            assert member.stop() == 0
+
+
+def test_a_file_that_was_deleted_is_made_again(tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        file.unlink()
+        with cluster.client() as client:
+            client.put("k", "")
+        wait_for(lambda: file.exists() and read_lines(file), 10, "the line is in a new file")

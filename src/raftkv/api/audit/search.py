@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from json.encoder import encode_basestring
 from typing import Any, Final
 
+from etcdwire.key_ranges import prefix_end
 from raftkv.api.v2.keys import PREFIX
 
 _MANY_KEYS: Final = (b'"range_end', b"_base64", PREFIX.encode())
@@ -47,7 +48,14 @@ def _tells_of(line: bytes, wanted: Range) -> bool:
         record = json.loads(line)
     except ValueError:  # a process was killed while it wrote it
         return False
-    return isinstance(record, dict) and any(_overlap(one, wanted) for one in _changed(record))
+    if not isinstance(record, dict):
+        return False
+    # A line has a path of version 2 as text, whatever its bytes were.
+    as_text = wanted[0].decode("utf-8", "replace").encode()
+    forms = [wanted]
+    if as_text != wanted[0] and PREFIX in str(record.get("method", "")):
+        forms.append((as_text, prefix_end(as_text) if wanted[1] else b""))
+    return any(_overlap(one, form) for one in _changed(record) for form in forms)
 
 
 def _changed(record: Mapping[str, Any]) -> Iterator[Range]:
@@ -58,7 +66,7 @@ def _changed(record: Mapping[str, Any]) -> Iterator[Range]:
     for change in record.get("changes", ()):
         yield _range_of(change)
     verb, _, path = method.partition(" ")
-    if path.startswith(PREFIX) and verb != "GET":
+    if path.startswith(PREFIX) and verb not in ("GET", "HEAD"):
         key = path.removeprefix(PREFIX).rstrip("/").encode("utf-8", "surrogateescape")
         yield key, b""
         if verb != "PUT":  # a directory, which ended with its keys or got one with a number

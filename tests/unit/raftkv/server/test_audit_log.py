@@ -39,3 +39,17 @@ def test_a_damaged_archive_gives_what_it_has_and_its_name(tmp_path: Path) -> Non
     assert (found.damaged, found.next_file_id) == ("audit.log.1.gz", 0)
     assert 1000 < len(found.lines) < 4000
     assert found.lines == lines[: len(found.lines)]
+
+
+def test_an_archive_of_another_kind_is_named(tmp_path: Path) -> None:
+    (tmp_path / "audit.log.1.xz").write_bytes(b"\xfd7zXZ\0")
+    found = AuditFiles(str(tmp_path / "audit.log")).search((b"k", b""), 0, 0, 0)
+    assert found.damaged == "audit.log.1.xz"
+
+
+def test_changes_of_version_2_are_found_whatever_their_bytes(tmp_path: Path) -> None:
+    put, head = (f'{{"method":"{verb} /v2/keys/caf\ufffd"}}'.encode() for verb in ("PUT", "HEAD"))
+    (tmp_path / "audit.log").write_bytes(b"\n".join((put, head)))
+    files = AuditFiles(str(tmp_path / "audit.log"))
+    for wanted in ((b"/caf\xe9", b""), (b"/caf\xe9", b"/caf\xea"), (b"/c", b"/d")):
+        assert files.search(wanted, 0, 0, 0).lines == [put]
