@@ -261,9 +261,8 @@ class LocalWorkload(Workload):
         memory = self._memory.load()
         is_running = self._service.is_running()
         is_ready = is_running and self._service.is_ready()
-        if memory.first_start is not None and is_ready and self._wanted is not None:
-            memory = self._memory.change(first_start=None)
-            self._write_config()
+        if is_ready and self._wanted is not None:
+            self._forget_start_mode()  # the hook that started it may not have seen it serve
         report = restoring.read_report(memory)
         return EngineFacts(
             is_running=is_running,
@@ -380,7 +379,7 @@ class LocalWorkload(Workload):
         self._start_first(FirstStart(cluster, "existing"))
 
     def _start_first(self, first: FirstStart) -> None:
-        self._memory.change(first_start=first)
+        self._memory.change(first_start=first, force_alone=False)
         self._start()
 
     def _start(self) -> None:
@@ -394,11 +393,13 @@ class LocalWorkload(Workload):
         self._remember_start()
         if not self._service.start():
             raise Retry(self._service.read_start_progress() or "the engine is starting")
-        self._forget_first_start()
+        self._forget_start_mode()
 
-    def _forget_first_start(self) -> None:
-        if self._memory.load().first_start is not None:
-            self._memory.change(first_start=None)
+    def _forget_start_mode(self) -> None:
+        """Take away what was for one start: a second forced one would leave the other members."""
+        memory = self._memory.load()
+        if memory.first_start is not None or memory.force_alone:
+            self._memory.change(first_start=None, force_alone=False)
             self._write_config()
 
     def _remember_start(self) -> None:
@@ -477,17 +478,18 @@ class LocalWorkload(Workload):
     def _force_alone(self, rebuild_id: str) -> None:
         self._memory.change(force_alone=True)
         is_serving = self._start_alone()
+        self._forget_start_mode()
         state = RebuildState.REBUILT if is_serving else RebuildState.FAILED
         self._memory.change(rebuild_id=rebuild_id, rebuild_state=state.value)
 
     def _start_alone(self) -> bool:
-        """Start with the flag that removes all others, and take the flag away again."""
+        """Start with the flag that removes all others, which stays until the member has served."""
         self._write_config(is_starting=True)
         self._remember_start()
         is_serving = self._service.start() or self._service.wait_loaded()
-        self._memory.change(force_alone=False)
-        self._write_config()
-        if not is_serving:
+        if is_serving:
+            self._forget_start_mode()
+        else:
             self._service.stop()
         return is_serving
 
@@ -665,6 +667,8 @@ class LocalWorkload(Workload):
         schedule.start_now(self._paths, unit)
 
     def _swap_restored(self, restore_id: str) -> None:
+        if self._memory.load().force_alone:  # that was for adopted data which does not start
+            self._forget_start_mode()
         restoring.swap_restored(self._machine, self._desired.client_url, self._storage, restore_id)
         self._write_config(is_starting=True)
         self._remember_start()

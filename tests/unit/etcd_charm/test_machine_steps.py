@@ -13,7 +13,9 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
 from etcd_charm.cluster.steps import (
     ForceAlone,
+    FoundCluster,
     RestartMember,
+    SetDataAside,
     StartMember,
     StopForRebuild,
     SwapRestored,
@@ -55,6 +57,17 @@ class Machine:
 
     def is_running(self):
         return self.starts
+
+    def is_ready(self):
+        return self.starts
+
+    def read_start_progress(self):
+        return ""
+
+    def is_forced(self):
+        """Whether the next start, whoever asks for it, removes all other members."""
+        self.workload._write_config()
+        return "force-new-cluster" in self.paths.config.read_text()
 
     def read_run(self):
         return str(len(self.told))
@@ -164,8 +177,33 @@ def test_adopted_data_that_does_not_start_has_the_reason_of_the_engine(machine):
     machine.fill()
     machine.workload.adopt_data("token", None)
     machine.starts = False
-    with pytest.raises(NeedsOperator, match="does not start: member 7 was removed"):
-        machine.workload.execute(StartMember(), None)
+    for _ in range(2):  # the status goes on saying so
+        with pytest.raises(NeedsOperator, match="does not start: member 7 was removed"):
+            machine.workload.execute(StartMember(), None)
+    assert machine.is_forced(), "once it is repaired it would wait for its former members"
+    machine.starts = True
+    machine.workload.execute(StartMember(), None)
+    assert not machine.is_forced()
+
+
+def test_adopted_data_is_forced_once_although_the_action_was_cut_short(machine):
+    """The engine went on starting, so no later hook has a step that starts it."""
+    machine.fill()
+    machine.workload.adopt_data("token", None)
+    assert machine.is_forced()
+    machine.workload.inspect("token", None)
+    assert "force-new-cluster" not in machine.paths.config.read_text()
+    assert not machine.is_forced()
+
+
+@pytest.mark.parametrize("step", [SetDataAside("foreign"), SwapRestored("r1"), FoundCluster("t")])
+def test_only_the_adopted_data_is_forced(machine, step):
+    machine.fill()
+    machine.workload.adopt_data("token", None)
+    machine.starts = False
+    with suppress(Retry):
+        machine.workload.execute(step, None)
+    assert not machine.is_forced()
 
 
 def test_data_that_cannot_be_moved_is_served_where_it_is(machine, tmp_path, monkeypatch):

@@ -262,7 +262,9 @@ class DataDirectory:
     def set_aside(self, storage: Path | None = None) -> Path | None:
         """Move the data out of the way and forget where it was; return its new place."""
         aside = self._rename(self.choose_home(storage))
-        self._memory.change(home="", home_was_mount=False, first_start=None, started_with="")
+        self._memory.change(
+            home="", home_was_mount=False, first_start=None, force_alone=False, started_with=""
+        )
         return aside
 
     def leave_local(self) -> None:
