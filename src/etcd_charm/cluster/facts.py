@@ -291,6 +291,8 @@ class EngineFacts:
     restore_problem: str = ""
     has_swapped: bool = False
     """That restore has put its data in the place of the former, and has not ended yet."""
+    is_swap_unrecorded: bool = False
+    """It has, ended or not, and the application still has the token from before."""
     rebuild_id: str = ""
     rebuild_state: RebuildState = RebuildState.NONE
     position: LogPosition = LogPosition()

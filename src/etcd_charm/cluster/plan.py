@@ -80,6 +80,8 @@ def decide(facts: Facts) -> Plan:
     restoring = decide_restore(facts)
     if restoring is not None:
         return replace(restoring, app=restore.decide_outcome(facts), turn_done=facts.turn_done)
+    if facts.engine.is_swap_unrecorded:
+        return restore.decide_lost(facts)
     rebuilding = decide_rebuild(facts)
     if rebuilding is not None:
         return replace(rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.turn_done)

@@ -96,6 +96,11 @@ class GiveUpRestore:
 
 
 @frozen
+class EndLostRestore:
+    """Make whichever data a restore has left in place the application's; Juju has no record of it."""
+
+
+@frozen
 class DropFormerCopy:
     """Delete what a move to other storage left behind, now that the member is healthy there."""
 
@@ -135,6 +140,7 @@ Step = (
     | SetDataAside
     | SwapRestored
     | GiveUpRestore
+    | EndLostRestore
     | DropFormerCopy
     | StopForRebuild
     | ForceAlone

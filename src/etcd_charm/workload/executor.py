@@ -31,6 +31,7 @@ from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
     DropFormerCopy,
+    EndLostRestore,
     ForceAlone,
     FoundCluster,
     GiveUpRestore,
@@ -285,6 +286,7 @@ class LocalWorkload(Workload):
             restore_state=report.state,
             restore_problem=report.problem,
             has_swapped=restoring.has_swapped(memory),
+            is_swap_unrecorded=restoring.is_swap_unrecorded(memory, token),
             rebuild_id=memory.rebuild_id,
             rebuild_state=RebuildState(memory.rebuild_state),
             position=LogPosition(memory.log_term, memory.log_index),
@@ -349,6 +351,8 @@ class LocalWorkload(Workload):
                 self._admin.keep_access(urls, access)
             case SwapRestored(restore_id):
                 self._swap_restored(restore_id)
+            case EndLostRestore():
+                restoring.end_lost(self._machine, self._storage)
             case GiveUpRestore(restore_id, reason):
                 if not restoring.give_up(self._memory, restore_id, reason):
                     self._swap_restored(restore_id)

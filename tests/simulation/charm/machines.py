@@ -32,6 +32,7 @@ from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
+    EndLostRestore,
     ForceAlone,
     FoundCluster,
     GiveUpRestore,
@@ -200,6 +201,7 @@ class Machines:
             restore_id=unit.restore.restore_id if unit.restore else "",
             restore_state=unit.restore_state,
             has_swapped=unit.has_swapped,
+            is_swap_unrecorded=data is DataState.OURS and unit.data_token != token,
             rebuild_id=unit.rebuild_id,
             rebuild_state=unit.rebuild_state,
             position=unit.position,
@@ -299,6 +301,8 @@ class Machines:
                     unit.restore_state = RestoreState.FAILED
             case SwapRestored(restore_id):
                 self._swap_restored(unit, restore_id)
+            case EndLostRestore():
+                self._end_lost_restore(unit)
         del facts
 
     def _force_alone(self, unit: Unit) -> None:
@@ -350,6 +354,13 @@ class Machines:
             unit.has_swapped = True
             raise Retry("restoring: the restored data is still being read")
         unit.restore_state = RestoreState.RESTORED
+
+    def _end_lost_restore(self, unit: Unit) -> None:
+        unit.data_token = unit.founded_token = unit.restored_from
+        unit.has_swapped, unit.restore_state = False, RestoreState.RESTORED
+        for other in self.present:
+            is_alike = other.cluster is not None and other.data_token == unit.data_token
+            assert not is_alike or other.cluster is unit.cluster, "two clusters have one token"
 
     def _reach_cluster(self, unit: Unit) -> Cluster | None:
         doors = [unit, *(self.units[peer.unit] for peer in self._read_peers(unit))]

@@ -213,6 +213,35 @@ def test_recoveries_in_any_order_lose_nothing(seed: int, tmp_path: Path) -> None
         judge(model)
 
 
+@pytest.mark.parametrize("units", [1, 3])
+@pytest.mark.parametrize("action", OFTEN)
+def test_an_action_that_is_cut_short_spoils_no_later_one(
+    tmp_path: Path, action: str, units: int
+) -> None:
+    """A restore that is given up afterwards makes the machine forget the one before."""
+    with begin_story(3, tmp_path, WholeModel, units=units) as model:
+        assert model.leader is not None
+        agent = model.agents[model.leader]
+        snapshot = {"path": str(next(tmp_path.glob("snapshot-*.db")))}
+        parameters: dict[str, dict[str, Any]] = {
+            "restore": snapshot,
+            "verify-snapshot": snapshot,
+            "revoke-client-certificate": {"cn": "bob"},
+            "pause": {"force": True},
+        }
+        model.cut_action(agent, action, parameters.get(action, {}))
+        correct_all(model)
+        model.add_unit()
+        settle(model)
+        assert not run_action(model, "restore", snapshot, agent)
+        assert not run_action(model, "restore", {"cancel": True}, agent)
+        cluster = agent.actor.cluster
+        correct_all(model)
+        assert agent.actor.cluster is cluster
+        assert agent.actor.data_token == model.read_claim(), describe(model)
+        judge(model)
+
+
 def meet_trouble(model: WholeModel, agent: Agent, trouble: str) -> None:
     """Let something happen to a unit that an operator has to see to."""
     if trouble == "paused":

@@ -364,6 +364,15 @@ class WholeModel(Machines):
         self.trace.append(f"{agent.actor.name}: run {name} {dict(params)}: {problem or 'done'}")
         return problem
 
+    def cut_action(self, agent: Agent, name: str, params: Mapping[str, Any]) -> None:
+        """Cancel an action at its very end: the machine keeps what was done, Juju nothing."""
+        self.hooks_run += 1
+        event = agent.context.on.action(name, params=dict(params))
+        with suppress(testing.ActionFailed):
+            agent.context.run(event, self.build_state(agent))
+        agent.due.append("update_status")
+        self.trace.append(f"{agent.actor.name}: run {name} {dict(params)}: cut short")
+
     def _absorb(self, agent: Agent, after: testing.State) -> None:
         """Take over what a hook has written, and give hooks to those who read it."""
         relation = after.get_relations("cluster")[0]

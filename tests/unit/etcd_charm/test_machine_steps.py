@@ -12,6 +12,7 @@ import pytest
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import DataState, MemberId, RestoreState
 from etcd_charm.cluster.steps import (
+    EndLostRestore,
     ForceAlone,
     FoundCluster,
     RestartMember,
@@ -283,6 +284,34 @@ def test_the_former_data_comes_back_when_the_restored_data_does_not_serve(machin
     machine.told.clear()
     machine.workload.execute(StartMember(), None)
     assert machine.told == ["start"]
+
+
+@pytest.mark.parametrize(
+    ("renames", "state", "kept"),
+    [(0, "ready", b"log"), (1, "ready", b"new"), (2, "ready", b"new"), (2, "restored", b"new")],
+)
+def test_a_swap_that_juju_has_no_record_of_ends_on_the_data_in_place(
+    machine, renames, state, kept
+):
+    """The action of a sole unit was cancelled, or lost power, after so many renames."""
+    machine.fill()
+    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
+    fresh, aside = name_fresh(home, "r1"), home / "aside-r1"
+    fresh.mkdir()
+    (fresh / "wal").write_bytes(b"new")
+    for source, target in [(home / "data", aside), (fresh, home / "data")][:renames]:
+        source.replace(target)
+        machine.data.mark(home, "new")
+    order = RestoreMemory("r1", "new", "token", state, "/nowhere", keeps_backup=False)
+    memory.change(restore=replace(order, former=str(aside)))
+    assert not machine.workload.inspect("new", None).is_swap_unrecorded
+    assert machine.workload.inspect("token", None).is_swap_unrecorded
+    machine.workload.execute(EndLostRestore(), None)
+    assert not machine.workload.inspect("token", None).is_swap_unrecorded
+    assert (machine.paths.data / "wal").read_bytes() == kept
+    restoring.demand_idle(memory.load())
+    memory.change(restore=None)  # as by the next restore
+    assert machine.data.read_state("token", None) is DataState.OURS
 
 
 def test_keys_of_v2_that_are_not_served_keep_no_later_restore_from_beginning(

@@ -43,6 +43,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.steps import (
     AppWrites,
+    EndLostRestore,
     GiveUpRestore,
     Plan,
     StopMember,
@@ -97,6 +98,18 @@ def decide_restore(facts: Facts) -> Plan | None:
         steps=steps,
         waiting=Waiting(reason, WokenBy.TIMER, LEAVER_S if is_urgent else STOPPED_S),
     )
+
+
+def decide_lost(facts: Facts) -> Plan:
+    """End a restore whose action was cut short after the swap, so that Juju dropped its record.
+
+    Only an application's sole unit swaps within the action. No other unit has data from before, so the
+    token may stay. The snapshot may have brought users: that is recorded first.
+    """
+    waiting = Waiting("restoring: ending a restore that was cut short", WokenBy.TIMER, SWAP_S)
+    if facts.is_leader and facts.access != UNKNOWN:
+        return Plan(app=AppWrites(access=UNKNOWN), waiting=waiting, turn_done=facts.turn_done)
+    return Plan(steps=(EndLostRestore(),), waiting=waiting, turn_done=facts.turn_done)
 
 
 def _must_stop(facts: Facts, order: Restore) -> bool:

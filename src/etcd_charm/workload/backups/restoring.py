@@ -464,6 +464,28 @@ def _finish(
     machine.memory.change(restore=replace(present, state=state.value, problem=problem))
 
 
+def end_lost(machine: Machine, storage: Path | None) -> None:
+    """End a swap of which Juju knows nothing, under the token that the application has.
+
+    Data that is in its place stays there, the restored or the former: it may have served since.
+    """
+    order = machine.memory.load().restore
+    assert order is not None, "the step is for a machine that has swapped"
+    home = machine.data.choose_home(storage)
+    fresh = name_fresh(home, order.restore_id)
+    if name_failed(home, order.restore_id).is_dir():
+        _put_back(machine, home, order)
+    elif fresh.is_dir() and machine.data.has_data(home):
+        _finish(machine, order, RestoreState.FAILED, "the action was cut short")
+        _drop_prepared(home, order.restore_id)
+    else:
+        if fresh.is_dir():
+            _exchange(machine, home, fresh, storage)
+        machine.data.mark(home, order.former_token)
+        ended = replace(order, token=order.former_token, state=RestoreState.RESTORED.value)
+        machine.memory.change(restore=ended, founded_token=order.former_token, has_left=False)
+
+
 def give_up(file: MemoryFile, restore_id: str, reason: str) -> bool:
     """Mark a restore as failed that was prepared here; return `False` if it is swapped in already.
 
@@ -500,6 +522,14 @@ def has_swapped(memory: Memory) -> bool:
     """Whether a restore is between its swap and its end: the restored data may serve already."""
     order = memory.restore
     return order is not None and order.state == RestoreState.READY.value and bool(order.former)
+
+
+def is_swap_unrecorded(memory: Memory, token: str) -> bool:
+    """Whether a restore has swapped, and the application still has the ``token`` from before."""
+    order = memory.restore
+    if order is None or not order.former or order.state == RestoreState.FAILED.value:
+        return False
+    return order.former_token == token != order.token
 
 
 def demand_idle(memory: Memory) -> None:

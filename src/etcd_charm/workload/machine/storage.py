@@ -58,7 +58,7 @@ class DataDirectory:
     def _is_same(self, storage: Path) -> bool:
         """Whether storage holds this machine's member, and its home of before does not."""
         home = Path(self._memory.load().home)
-        return self._owns(storage) and self._has_data(storage) and not self._has_data(home)
+        return self._owns(storage) and self.has_data(storage) and not self.has_data(home)
 
     def _owns(self, storage: Path) -> bool:
         """Whether this machine was the last that kept a member's data there."""
@@ -77,7 +77,7 @@ class DataDirectory:
         home = self._memory.load().home
         if not home or storage is None or Path(home) == storage or not storage.is_dir():
             return None
-        return storage if self._has_data(Path(home)) else None
+        return storage if self.has_data(Path(home)) else None
 
     def choose_target(self, storage: Path | None) -> tuple[Path | None, str]:
         """Return storage to move the data to, and why attached storage cannot take it."""
@@ -102,7 +102,7 @@ class DataDirectory:
             if self._owns(target):
                 shutil.rmtree(target / DATA, ignore_errors=True)
             self._memory.change(moving_to="")
-        if self._has_data(target):
+        if self.has_data(target):
             raise NeedsOperator(
                 "the attached storage holds data already, and this unit has its own: detach it, "
                 "or empty its folder `data`"
@@ -188,7 +188,7 @@ class DataDirectory:
             return DataState.DETACHED
         if self._memory.load().home_was_mount and not home.is_mount():
             return DataState.UNMOUNTED
-        if not self._has_data(home):
+        if not self.has_data(home):
             return DataState.NEW
         mark = home / MARK_FILE
         restore = self._memory.load().restore
@@ -200,7 +200,8 @@ class DataDirectory:
             return DataState.DIVERGED if is_diverged else DataState.OURS
         return DataState.FOREIGN
 
-    def _has_data(self, home: Path) -> bool:
+    def has_data(self, home: Path) -> bool:
+        """Whether the data directory in a home holds anything."""
         data = home / DATA
         return data.is_dir() and any(data.iterdir())
 
@@ -253,7 +254,7 @@ class DataDirectory:
         if home:
             self._link(Path(home) / DATA)
             return
-        if storage is None or not self._has_data(storage):
+        if storage is None or not self.has_data(storage):
             return
         self._memory.change(home=str(storage), home_was_mount=storage.is_mount())
         self.mark(storage, (storage / MARK_FILE).read_text().strip())
@@ -272,7 +273,7 @@ class DataDirectory:
         self._rename(self._paths.local)
 
     def _rename(self, home: Path) -> Path | None:
-        if not self._has_data(home):
+        if not self.has_data(home):
             return None
         stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
         return (home / DATA).replace(home / f"aside-{stamp}")
