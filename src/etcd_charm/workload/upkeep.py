@@ -116,7 +116,8 @@ class Upkeep(Maintenance):
         try:
             return host.run_program(words, environment={"ETCDCTL_API": "3"}).rstrip("\n")
         except host.ProgramFailed as error:
-            raise Retry(str(error)) from error
+            reason = str(error).rpartition("Error: ")[2]
+            raise Retry(reason.replace("--since=", "since=").replace("--at=", "at=")) from error
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
 

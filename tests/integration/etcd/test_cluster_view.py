@@ -1,6 +1,7 @@
 """What the charm sees of members that are slow, that hang and that are dead."""
 
 import signal
+import sys
 import threading
 import time
 from pathlib import Path
@@ -57,6 +58,14 @@ def test_who_hangs_is_told_from_who_is_dead(
     assert not view.has_quorum
     seen = {member.name: (member.is_reachable, member.is_slow) for member in view.members}
     assert seen == {"m0": (False, False), "m1": (False, True), "m2": (True, False)}
+
+
+@pytest.mark.parametrize("name", ["since", "at"])
+def test_a_wrong_time_for_a_diagnosis_is_named_as_it_was_typed(tmp_path: Path, name: str) -> None:
+    program = Path(sys.executable).with_name("raftkvctl")
+    care = upkeep.Upkeep(Admin(Paths(charm=tmp_path, root=tmp_path)), program)
+    with pytest.raises(Retry, match=f"^{name}='noon' is no time"):
+        care.diagnose(["http://127.0.0.1:1"], **{"since": "1h", "at": "", name: "noon"})
 
 
 def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(
