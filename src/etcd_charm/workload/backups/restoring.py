@@ -299,9 +299,8 @@ def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> P
         return proof
     try:
         tree = json.loads(v2_tree.read_text())
-        if v2_keys.read_tree(url, tls) is None:
+        if not v2_keys.write_if_served(url, tls, tree):
             return replace(proof, lacks_v2=bool(tree.get("nodes")))
-        v2_keys.write_tree(url, tls, tree)
     except (Retry, ValueError) as error:
         raise NeedsOperator(f"the snapshot's keys of v2 cannot be restored: {error}") from error
     return proof
@@ -403,8 +402,7 @@ def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
     if order is None or not file.is_file():
         return
     try:
-        if v2_keys.read_tree(url, machine.admin.tls) is not None:
-            v2_keys.write_tree(url, machine.admin.tls, json.loads(file.read_text()))
+        if v2_keys.write_if_served(url, machine.admin.tls, json.loads(file.read_text())):
             file.unlink()
     except (Retry, ValueError) as error:
         if order.tries + 1 < START_TRIES:

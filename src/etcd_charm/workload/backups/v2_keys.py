@@ -67,6 +67,18 @@ def list_writes(root: dict[str, Any]) -> Iterator[tuple[str, dict[str, str]]]:
         yield str(node["key"]), form
 
 
+def write_if_served(url: str, tls: ClientTLS, root: dict[str, Any]) -> bool:
+    """Write a tree into a running member; return `False` where v2 is not served.
+
+    Raises:
+        Retry: the member does not answer, or a write was not taken.
+    """
+    if read_tree(url, tls) is None:
+        return False
+    write_tree(url, tls, root)
+    return True
+
+
 def write_tree(url: str, tls: ClientTLS, root: dict[str, Any]) -> int:
     """Write a tree into a running member; return how many nodes.
 
