@@ -373,7 +373,7 @@ def test_a_stop_ends_a_waiting_lock_quietly(tmp_path: Path) -> None:
         wait_for(member.workers, 20, "a worker runs")
         for lease in (1, 2):
             client.lease_grant(600, lease)
-        with ThreadPoolExecutor() as pool, Client(cluster.endpoints) as waiter:
+        with ThreadPoolExecutor() as pool, cluster.client() as waiter:
             lock = partial(waiter.call, b"/v3lockpb.Lock/Lock", is_write=True)
             lock(LockRequest(b"L", 1), LockResponse)
             pool.submit(lock, LockRequest(b"L", 2), LockResponse)
