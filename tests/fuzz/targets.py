@@ -100,6 +100,8 @@ def _http2(raw: bytes) -> None:
         finally:
             session.goaway(f.NO_ERROR)
             assert sum(map(len, session.take_output())) < (2 << 20) + len(raw)
+            told = [event[1] for event in recorder.events if event[0] in ("request", "too large")]
+            assert len(told) == len(set(told))
 
 
 def _http2_client(raw: bytes) -> None:

@@ -308,6 +308,8 @@ class ServerSession:
         if flags & f.END_STREAM:
             stream.ended = True
         if head.delivery is Delivery.WHOLE:
+            if stream.delivered:
+                return  # too large, and not answered yet: the rest of it is no request
             if stream.ended and not stream.body:
                 if len(payload) > self._handler.body_limit(head):
                     self._too_large(stream_id, stream, len(payload))
@@ -341,9 +343,8 @@ class ServerSession:
 
     def _too_large(self, stream_id: int, stream: Stream, size: int) -> None:
         stream.body.clear()
-        if not stream.delivered:
-            stream.delivered = True
-            self._handler.on_too_large(stream_id, stream.head, size)
+        stream.delivered = True
+        self._handler.on_too_large(stream_id, stream.head, size)
 
     def _end_of_request(self, stream_id: int, stream: Stream) -> None:
         stream.ended = True

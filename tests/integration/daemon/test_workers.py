@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 import signal
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from kvclient import Client, ClientTLS, KvClientError
+from raftkv.server.protocols.http1 import find_body_limit
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, is_running
 from tests.kit.waiting import wait_for
+from tests.kit.wire import Wire
 from tests.kit.writer import ContinuousWriter
 
 WORKERS = 2
@@ -132,3 +135,23 @@ def test_a_connection_that_comes_first_is_served(tmp_path: Path) -> None:
         for reader in readers:
             reader.join()
         assert found == [b"1"] * 20
+
+
+def test_the_end_of_a_request_that_is_too_large_is_no_request(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, flags=["--workers=1", "--max-request-bytes=1000"]) as cluster:
+        url = cluster.endpoints[0]
+        head = (
+            (b":method", b"PUT"), (b":scheme", b"http"), (b":path", b"/v2/keys/a"),
+            (b"content-type", b"application/x-www-form-urlencoded"),
+        )  # fmt: skip
+        with closing(Wire(url)) as wire:
+
+            def put(body: bytes) -> bytes:
+                number = wire.session.request(head, body, end=True)
+                wire.flush()
+                while not wire.session.streams[number].is_ended:
+                    wire.receive()
+                return wire.session.streams[number].headers[b":status"]
+
+            assert put(bytes(find_body_limit(1000) + 17_000)) == b"413"
+            assert put(b"value=first") == b"201"

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from etcdwire.http import frames as f
 from etcdwire.http.hpack import Decoder, encode_headers
@@ -133,6 +135,26 @@ def test_requests(name: str, step: int) -> None:
     for at in range(0, len(sent), step or len(sent)):
         session.receive(sent[at : at + (step or len(sent))])
     assert recorder.events == expected
+
+
+@given(st.lists(st.integers(0, 70), min_size=1, max_size=6), st.booleans())
+@example([101, 0], False)
+@example([60, 60, 5], True)
+def test_a_request_is_told_once_however_late_it_is_answered(
+    sizes: list[int], has_length: bool
+) -> None:
+    """A worker's answer comes from its member: the rest of what is too large may come before."""
+    session, recorder = started()
+    length = [(b"content-length", b"%d" % sum(sizes))] * has_length
+    session.receive(headers(1, block=encode_headers((*POST, *length))))
+    for number, size in enumerate(sizes, 1):
+        session.receive(data(1, bytes(size), end=number == len(sizes)))
+    (event,) = recorder.events
+    if sum(sizes) > recorder.limit:
+        assert event[0] == "too large"
+    else:
+        assert event == ("request", 1, b"/a", bytes(sum(sizes)))
+    assert 1 in session.streams
 
 
 BROKEN = {
