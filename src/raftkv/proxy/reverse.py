@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
+from collections.abc import Callable
 from typing import Final
 from urllib.parse import quote, urlsplit
 
@@ -36,6 +37,7 @@ _HOP_BY_HOP: Final = frozenset(
 )
 """Headers that belong to one connection, and those that are set for the next one."""
 _SAFE_METHODS: Final = frozenset({"GET", "HEAD"})
+_WAITING_PATHS: Final = ("/watch", "/lock/lock", "/election/campaign", "/election/observe")
 _PATH_CHARACTERS: Final = "/:@!$&'()*+,;=~-._"
 _LOG: Final = logging.getLogger("raftkv.proxy")
 
@@ -74,7 +76,8 @@ def _refuse(reply: HttpReply, status: int, message: str) -> None:
 
 def _may_wait(request: HttpRequest) -> bool:
     """Whether an answer may be waited for in vain once the client is gone; others come anyway."""
-    return "wait=" in request.query or request.path.startswith("/v3")
+    path = request.path
+    return "wait=" in request.query or (path.startswith("/v3") and path.endswith(_WAITING_PATHS))
 
 
 class _Passage:
@@ -101,27 +104,28 @@ class _Passage:
         self._is_over = False
         """Nothing is expected from a member any more."""
         self._is_gone = False
+        self._give_up: Callable[[], None] = lambda: None
 
     def try_next(self) -> None:
         """Ask the next candidate."""
         endpoint = self._candidates[self._tried]
         self._tried += 1
         request = self._request
-        give_up = self._upstream.request(
+        self._give_up = self._upstream.request(
             endpoint,
             request.method.encode("latin-1"),
             self._head(endpoint),
             request.body,
             self,
         )
-
-        def on_close() -> None:
-            if not self._is_over:
-                self._is_gone = True
-                give_up()
-
         if _may_wait(request):
-            self._reply.on_close(on_close)
+            self._reply.on_close(self._leave)
+
+    def _leave(self) -> None:
+        """Nobody takes the rest of the answer."""
+        if not self._is_over:
+            self._is_gone = True
+            self._give_up()
 
     def _head(self, endpoint: str) -> bytes:
         request = self._request
@@ -161,6 +165,8 @@ class _Passage:
         self._reply.send(piece)
         if self._reply.pending_bytes() > PENDING_BYTES_MAX:
             self._cut_off()
+        if not self._reply.is_open:
+            self._leave()
 
     def _cut_off(self) -> None:
         """A client that waits sees its stream end, and asks again; no other answer may look whole."""

@@ -145,8 +145,8 @@ class Http1Codec:
             self._refuse(MessageRefusedError(400, "it ended before it was whole"))
         elif reply is None:
             self._closing = True
-        elif reply.is_streaming and (reply.is_waiting or self._body is not None):
-            reply.finish()
+        elif reply.is_streaming:
+            self._end_endless(reply)
         elif reply.is_waiting:
             return False
         self._connection.touch()
@@ -170,10 +170,20 @@ class Http1Codec:
             reply.abandon()
 
     def drain(self) -> None:
-        """Close once everything is answered; streams end now."""
+        """Close once everything is answered; streams without an end of their own end now."""
         self._closing = True
         if self._reply is not None and self._reply.is_streaming:
-            self._reply.finish()
+            self._end_endless(self._reply)
+
+    def _end_endless(self, reply: _Reply | SocketReply) -> None:
+        """End an answer in pieces if only its client would; no other may look whole before it is.
+
+        Of a WebSocket that does not wait it is not known which kind it is, so it ends with an error.
+        """
+        if reply.is_waiting or isinstance(self._body, _Body):
+            reply.finish()
+        elif self._body is not None:
+            reply.abort()
 
     @property
     def should_close(self) -> bool:

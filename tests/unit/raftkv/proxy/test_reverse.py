@@ -8,6 +8,7 @@ import pytest
 
 from raftkv.api.pages.http import HttpRequest
 from raftkv.proxy.reverse import PENDING_BYTES_MAX, ReverseProxy
+from tests.unit.raftkv.server.protocols.test_http1 import Talk
 
 
 @pytest.mark.parametrize("is_slow", [True, False])
@@ -25,3 +26,23 @@ def test_only_a_wait_ends_as_if_it_were_whole(
     if not is_slow:
         sink.fail(was_sent=True, has_begun=True)
     assert (reply.finish.called, reply.abort.called) == (ends_in_order, not ends_in_order)
+
+
+@pytest.mark.parametrize("event", ["drain", "end_input", "close"])
+@pytest.mark.parametrize(
+    ("path", "is_wait"),
+    [(b"/v3/watch", True), (b"/v3/kv/range", False), (b"/v3/maintenance/snapshot", False)],
+)
+def test_an_answer_with_an_end_goes_on_while_its_client_listens(
+    path: bytes, is_wait: bool, event: str
+) -> None:
+    directory, upstream = Mock(candidates=lambda _: ("http://member",)), Mock()
+    talk = Talk(ReverseProxy(directory, upstream, is_readonly=False).handle)
+    talk.say(b"POST %b HTTP/1.1\r\nHost: x\r\n\r\n" % path)
+    sink = upstream.request.call_args.args[-1]
+    sink.begin(200, [], has_length=False)
+    getattr(talk.codec, event)()
+    sink.body(b"rest")
+    goes_on = not is_wait and event != "close"
+    assert talk.say().endswith(b"rest\r\n") == goes_on
+    assert upstream.request.return_value.called != goes_on  # that gives the request up

@@ -215,6 +215,24 @@ def test_waits_end_when_the_client_may_be_gone(has_begun: bool) -> None:
     assert talk.say().endswith(b"0\r\n\r\n" if has_begun else b"")
 
 
+@pytest.mark.parametrize("is_wait", [True, False])
+@pytest.mark.parametrize("event", ["drain", "end_input"])
+def test_only_a_wait_is_ended_as_if_it_were_whole(event: str, is_wait: bool) -> None:
+    talk = Talk()
+    talk.plane = keep(talk)
+    talk.say(GET)
+    reply = talk.waiting.pop()
+    reply.start(200, ())
+    if is_wait:
+        reply.on_close(lambda: None)
+    getattr(talk.codec, event)()
+    assert talk.say().endswith(b"\r\n0\r\n\r\n") == is_wait
+    reply.send(b"rest")
+    reply.finish()
+    assert talk.say() == (b"" if is_wait else b"4\r\nrest\r\n0\r\n\r\n")
+    assert talk.codec.should_close
+
+
 @pytest.mark.parametrize(
     ("target", "path", "query"),
     [

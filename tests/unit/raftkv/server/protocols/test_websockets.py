@@ -119,3 +119,13 @@ def test_pings_are_answered_and_mistakes_named() -> None:
     assert socket.say(masked(128 | ws.PING, b"there?")) == ws.build(ws.PONG, b"there?")
     assert socket.hear(socket.say(b"\x81\x01a")) == [ws.PROTOCOL_ERROR]
     assert socket.codec.should_close
+
+
+@pytest.mark.parametrize("event", ["drain", "end_input"])
+@pytest.mark.parametrize(
+    ("path", "code"), [(b"/v3/watch", ws.NORMAL), (b"/v3/kv/range", ws.INTERNAL_ERROR)]
+)
+def test_only_a_wait_is_ended_as_if_it_were_whole(path: bytes, code: int, event: str) -> None:
+    socket = Socket(path)
+    getattr(socket.codec, event)()
+    assert socket.hear(socket.say()) == [code]
