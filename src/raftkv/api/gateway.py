@@ -74,7 +74,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
                 host,
                 caller,
                 Level.ROOT,
-                lambda: v3_snapshot.snapshot(host, stream),
+                lambda: v3_snapshot.snapshot(host, stream, caller),
                 _JsonCall(reply, m.SnapshotResponse).fail,
             )
 

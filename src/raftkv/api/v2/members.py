@@ -200,11 +200,8 @@ def _change(
     change: MembershipChange,
     done: Callable[[], None],
 ) -> None:
-    token = _ChangeToken(host, reply, done)
-    if v2_access.is_open(request):
-        host.change_membership(change, token)
-    else:
-        host.read(_Confirmation(host, request, reply, change, token))
+    """Also while auth is off here: this member may lag behind its beginning."""
+    host.read(_Confirmation(host, request, reply, change, _ChangeToken(host, reply, done)))
 
 
 class _Confirmation:

@@ -9,26 +9,31 @@ from __future__ import annotations
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import ApiError
+from etcdwire.errors import PERMISSION_DENIED, ApiError
 from etcdwire.protobuf import encode
 from raftkv.api import limits
+from raftkv.api.access import Caller, identify
 from raftkv.api.host import Host, SnapshotSource
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.api.versions import STORAGE_VERSION
+from raftkv.auth.state import ROOT
 
 RETRY_S: Final = 0.02
 PENDING_BYTES: Final = 1 << 20
 
 
-def snapshot(host: Host, stream: OutStream) -> None:
-    """Serve one call."""
-    _Transfer(host, stream).begin()
+def snapshot(host: Host, stream: OutStream, caller: Caller) -> None:
+    """Serve one call of a caller who was admitted just now."""
+    _Transfer(host, stream, caller).begin()
 
 
 class _Transfer:
-    def __init__(self, host: Host, stream: OutStream) -> None:
+    def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
         self._host = host
         self._stream = stream
+        self._caller = caller
+        self._name = identify(host, caller).name if host.machine.auth.enabled else ""
+        """Kept, because a token may expire while the file is written."""
         self._is_waiting = True
 
     def begin(self) -> None:
@@ -52,8 +57,21 @@ class _Transfer:
         self._is_waiting = False
         if isinstance(found, ApiError):
             self._stream.finish(found)
-        else:
+        elif self._is_allowed():
             self._pump(found, found.size_bytes)
+        else:
+            found.close()
+            self._stream.finish(PERMISSION_DENIED.copy())
+
+    def _is_allowed(self) -> bool:
+        """The file has what was applied since the call began: its caller may be root no more."""
+        auth = self._host.machine.auth
+        if not auth.enabled:
+            return True
+        try:
+            return auth.has_role(self._name or identify(self._host, self._caller).name, ROOT)
+        except ApiError:
+            return False
 
     def _pump(self, source: SnapshotSource, left_bytes: int) -> None:
         """Send pieces until the client's window is full, then come back."""

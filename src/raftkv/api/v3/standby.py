@@ -64,7 +64,11 @@ def _propose(host: Host, call: Call, command: StandbyCommand) -> None:
     """Replicate a command, once all members understand it."""
     if host.membership.level < STANDBYS:
         raise NOT_CAPABLE.copy()
-    propose(host, call, encode_standby(command))
+    data = encode_standby(command)
+    if call.identity is None:  # the log takes it for a member's own; but auth may be on by now
+        confirm_rights(host, call, partial(propose, host, call, data))
+    else:
+        propose(host, call, data)
 
 
 def status(host: Host, call: Call, data: bytes) -> None:

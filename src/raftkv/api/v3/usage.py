@@ -7,7 +7,7 @@ from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.changes.times import TimesRequest, TimesResponse
-from etcdwire.errors import TIMEOUT, Code, RequestError
+from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, Code, RequestError
 from etcdwire.key_ranges import prefix_end
 from etcdwire.own_services.audit import AuditRequest, AuditResponse
 from etcdwire.own_services.samples import MemberSample, SamplesRequest, SamplesResponse
@@ -15,7 +15,7 @@ from etcdwire.own_services.usage import REQUESTS_PATH, RequestsRequest, UsageReq
 from etcdwire.protobuf import decode_request, encode
 from raftkv.api.audit.calls import is_logged
 from raftkv.api.audit.lines import AuditedRequest, EndedPut, request_of_put
-from raftkv.api.calls import Call, LongCall
+from raftkv.api.calls import Call, LongCall, is_unidentified
 from raftkv.api.host import AuditFound, Host
 from raftkv.api.measures.request_counts import RequestCounts
 from raftkv.auth import policy
@@ -174,7 +174,11 @@ class _Counting:
                 host.cluster_id, host.member_id, host.machine.kv.revision, host.term
             )
             groups = list(self._count.groups.values())
-            self._call.end().ok(encode(UsageResponse(header, groups, self._count.next_key)))
+            call = self._call.end()
+            if is_unidentified(host, call):
+                call.fail(AUTH_OLD_REVISION)
+            else:
+                call.ok(encode(UsageResponse(header, groups, self._count.next_key)))
         else:
             if time.monotonic() >= self._end_s:
                 self._count.end_page()

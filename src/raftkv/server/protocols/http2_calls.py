@@ -339,7 +339,7 @@ class Http2Calls:
                 host,
                 caller,
                 Level.ROOT,
-                lambda: v3_snapshot.snapshot(host, stream),
+                lambda: v3_snapshot.snapshot(host, stream, caller),
                 stream.finish,
             )
         if host.audit is not None and stream.on_message is not None:
