@@ -99,6 +99,18 @@ def test_calls_streams_and_plain_requests_pass(proxy: Proxy) -> None:
         assert b"etcd_server_has_leader 1" in answer.read()
 
 
+def keep_alive_in_chunks(url: str, lease_id: int) -> str:
+    """The time that is left, as the answer to a request without a length says."""
+    pieces = iter((b'{"ID":', b"%d}" % lease_id))
+    with urllib.request.urlopen(f"{url}/v3/lease/keepalive", pieces, timeout=20) as answer:
+        return str(json.load(answer)["result"]["TTL"])
+
+
+def test_a_body_in_chunks_passes(cluster: Cluster, proxy: Proxy) -> None:
+    with cluster.client() as client:
+        assert keep_alive_in_chunks(proxy.url, client.lease_grant(600).lease_id) == "600"
+
+
 def test_cases_of_the_conformance_suite_give_the_same_answers(proxy: Proxy) -> None:
     server = runner.GrpcServer(proxy.url)
     chosen = {

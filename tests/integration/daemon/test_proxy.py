@@ -19,6 +19,7 @@ import pytest
 
 from kvclient import Client
 from tests.integration.daemon.test_certificates import Server
+from tests.integration.daemon.test_grpc_proxy import keep_alive_in_chunks
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
@@ -113,6 +114,12 @@ def test_a_stream_passes_as_it_comes_and_ends_with_the_client(
                     piece = raw.recv(65536)
                     assert piece, "the stream ended"
                     received += piece
+
+
+def test_a_body_in_chunks_passes(cluster: Cluster, tmp_path: Path) -> None:
+    proxy = Proxy(tmp_path / "p", "--proxy", "on", "--initial-cluster", cluster_string(cluster))
+    with proxy.running(3), cluster.client() as client:
+        assert keep_alive_in_chunks(proxy.url, client.lease_grant(600).lease_id) == "600"
 
 
 def test_readonly_refuses_everything_but_get(cluster: Cluster, tmp_path: Path) -> None:

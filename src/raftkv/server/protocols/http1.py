@@ -65,8 +65,12 @@ def find_body_limit(max_request_bytes: int) -> int:
 class Http1Codec:
     """Implements ``connection.Codec``."""
 
-    def __init__(self, connection: Connection, limits: RequestLimits, plane: Plane) -> None:
+    def __init__(
+        self, connection: Connection, limits: RequestLimits, plane: Plane, *, feeds: bool = True
+    ) -> None:
+        """``feeds``: whether the plane takes bodies piece by piece (``streams_body``)."""
         self._connection = connection
+        self._feeds = feeds
         self._plane = plane
         self._body_limit = find_body_limit(limits.max_request_bytes)
         self._output: list[bytes] = []
@@ -255,7 +259,8 @@ class Http1Codec:
         if head.expects_continue:
             self._output.append(b"HTTP/1.1 100 Continue\r\n\r\n")
             self._connection.touch()
-        if size == CHUNKED and streams_body(head.method, head.target.partition("?")[0]):
+        path = head.target.partition("?")[0]
+        if size == CHUNKED and self._feeds and streams_body(head.method, path):
             coming.feed = Feed()
             self._serve(head.method, head.target, head.headers, b"", coming.feed, head)
         return end

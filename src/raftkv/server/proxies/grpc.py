@@ -203,7 +203,7 @@ class _Proxy:
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: FBT001 - see group
             if is_http2:
                 return ProxyCodec(connection, self, plane)
-            return Http1Codec(connection, limits, plane)
+            return Http1Codec(connection, limits, plane, feeds=False)
 
         def make_page(connection: Connection, is_http2: bool) -> Codec:  # noqa: ARG001, FBT001
             return Http1Codec(connection, limits, pages)

@@ -84,7 +84,7 @@ class _Proxy:
         limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
 
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: ARG001, FBT001 - see group
-            return Http1Codec(connection, limits, reverse.handle)
+            return Http1Codec(connection, limits, reverse.handle, feeds=False)
 
         self._group = Connections(loop, make, contexts.guard, config.client_policy)
         self._listeners: list[Listener] = []
