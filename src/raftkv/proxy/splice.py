@@ -22,6 +22,8 @@ class Splice(asyncio.Protocol):
     def __init__(self) -> None:
         self.other: Splice | None = None
         self.transport: asyncio.Transport | None = None
+        self.has_ended = False
+        """Whether this side has said all."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
@@ -34,8 +36,11 @@ class Splice(asyncio.Protocol):
             self.other.transport.write(data)
 
     def eof_received(self) -> bool:
-        """One side is done; the other may still answer."""
-        other = self.other.transport if self.other is not None else None
+        """One side is done; the other may still answer, unless it is done as well."""
+        self.has_ended = True
+        if self.other is None or self.other.has_ended:
+            return False
+        other = self.other.transport
         if other is None or not other.can_write_eof() or other.is_closing():
             return False
         other.write_eof()
@@ -65,7 +70,6 @@ class Incoming(Splice):
         super().__init__()
         self._gateway = gateway
         self._early = b""
-        self._has_ended = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Look for an endpoint."""
@@ -86,7 +90,7 @@ class Incoming(Splice):
         """A client may have said all before there is somebody to hear it."""
         if self.other is not None:
             return super().eof_received()
-        self._has_ended = True
+        self.has_ended = True
         return True
 
     def join(self, outgoing: Splice) -> None:
@@ -98,7 +102,7 @@ class Incoming(Splice):
             outgoing.transport.write(early)
         if len(early) > BUFFER_BYTES:
             self.transport.resume_reading()
-        if self._has_ended:
+        if self.has_ended:
             super().eof_received()
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -238,6 +238,11 @@ def test_etcd_and_raftkvd_stand_in_for_each_other(cluster: Cluster, tmp_path: Pa
                 assert request(f"{ours.keys}/{name}")[0] == 200
 
 
+def count_sockets(program: Process) -> int:
+    assert program.process is not None
+    return sum(one.is_socket() for one in Path(f"/proc/{program.process.pid}/fd").iterdir())
+
+
 def test_the_gateway_passes_everything_and_goes_round(cluster: Cluster, tmp_path: Path) -> None:
     port, unused = free_ports(2)
     dead = f"127.0.0.1:{unused}"
@@ -252,7 +257,7 @@ def test_the_gateway_passes_everything_and_goes_round(cluster: Cluster, tmp_path
     try:
         log = gateway.log
         wait_for(lambda: "ready to proxy" in log.read_text(), 15, "the gateway listens")
-        seen = set()
+        idle_count, seen = count_sockets(gateway), set()
         for number in range(8):
             with Client([gateway.client_url]) as client:
                 client.put(b"g", b"%d" % number)
@@ -261,6 +266,7 @@ def test_the_gateway_passes_everything_and_goes_round(cluster: Cluster, tmp_path
         assert len(seen) == 3
         assert request(f"{gateway.client_url}/v2/keys/")[0] == 200
         assert log.read_text().count("cannot reach") == 1
+        wait_for(lambda: count_sockets(gateway) <= idle_count, 60, "all connections are closed")
         assert gateway.stop() == 0
     finally:
         gateway.kill()
