@@ -151,17 +151,17 @@ class Http1Codec:
             self._closing = True
         elif reply.is_streaming:
             self._end_endless(reply)
-        elif reply.is_waiting:
+        elif reply.is_waiting or self._body is not None:
             return False
         self._connection.touch()
         return True
 
-    def note_wait(self, reply: _Reply) -> None:
+    def note_wait(self, reply: _Reply | SocketReply) -> None:
         """An answer may take for ever from now on: the end of input may have come before."""
         if self._has_ended and not self._is_reading:
             self._connection.loop.call_later(LATE_WAIT_S, partial(self._end_late_wait, reply))
 
-    def _end_late_wait(self, reply: _Reply) -> None:
+    def _end_late_wait(self, reply: _Reply | SocketReply) -> None:
         if self._reply is reply and not self._answer_last():
             self._connection.abort()
 
@@ -344,6 +344,7 @@ class Http1Codec:
         def accept(protocol: bytes) -> tuple[Feed, HttpReply]:
             self._reply = reply = SocketReply(self, accepted, protocol)
             self._body = body = SocketBody(self, reply, self._body_limit)
+            self.note_wait(reply)
             return body.feed, reply
 
         request.accept_socket = accept

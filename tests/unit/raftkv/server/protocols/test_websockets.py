@@ -14,6 +14,7 @@ from etcdwire.http import websocket as ws
 from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.api.pages.origins import Origins
+from tests.kit.client_end import Loop
 from tests.kit.one_member import OneMember
 from tests.unit.etcdwire.test_websocket import masked
 from tests.unit.raftkv.server.protocols.test_http1 import Talk
@@ -129,3 +130,25 @@ def test_only_a_wait_is_ended_as_if_it_were_whole(path: bytes, code: int, event:
     socket = Socket(path)
     getattr(socket.codec, event)()
     assert socket.hear(socket.say()) == [code]
+
+
+CHUNKED = b"POST %b HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n"
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["in the member", "behind a worker"])
+@pytest.mark.parametrize("path", [b"/v3/watch", b"/v3/lease/keepalive", b"/v3/kv/put"])
+def test_wherever_a_client_leaves_its_connection_ends(path: bytes, is_late: bool) -> None:
+    for whole in (OFFER % (path, b""), CHUNKED % path):
+        for size in range(len(whole) + 1):
+            loop, serve = Loop(), partial(plain.handle, cast(Any, OneMember()))
+            talk = Talk(cast(Any, partial(loop.call_soon, serve)) if is_late else serve)
+            cast(Any, talk.wire).loop = loop
+            talk.say(whole[:size])
+            if not talk.codec.end_input():
+                continue
+            if is_late and whole[size - 1 :] == b"\n" and whole.startswith(b"POST"):
+                continue  # a worker keeps the pieces of a body for its member, this test does not
+            cast(Any, talk.wire).abort = talk.codec.close
+            loop.run(60)
+            talk.wire.turn()
+            assert talk.codec.should_close, whole[:size]
