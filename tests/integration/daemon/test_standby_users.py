@@ -14,6 +14,7 @@ from raftkv.disk_answers import allocate, free_bytes
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import (
     ROOT,
+    emptied_twin,
     guarded_pair,
     lose_data,
     read,
@@ -23,6 +24,7 @@ from tests.kit.authority import Authority
 from tests.kit.disks import small_disk
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
+from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
 ENGINES = [engine("raftkv"), engine("etcd"), engine("newest")]
@@ -211,3 +213,44 @@ def test_as_many_changes_of_users_hide_no_others(engine: str, name: str, tmp_pat
                 client.auth_enable()
             with standby.client(username=name, password="new") as client:
                 assert client.user_get(name) == ()
+
+
+def test_a_primary_that_is_replaced_while_it_refuses_the_standby_is_compared(
+    tmp_path: Path,
+) -> None:
+    """No attempt finds it away, and its last change is the same."""
+
+    def set_up(cluster: Cluster, user: str) -> None:
+        with cluster.client() as source:
+            source.put("a", user)
+            source.put("heartbeat", "1")
+            source.user_add("root", "secret")
+            source.user_grant_role("root", "root")
+            source.user_add(user, "any")
+            source.auth_enable()
+
+    (tmp_path / "password").write_text("secret")
+    (tmp_path / "standby").mkdir()
+    flags = ("--follow-user=root", f"--follow-password-file={tmp_path / 'password'}")
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        emptied_twin(primary, tmp_path / "twin") as twin,
+        Switchboard(primary.endpoints[0]) as board,
+    ):
+        with primary.client() as source:
+            source.put("heartbeat", "1")  # as the twin has
+        set_up(primary, "ann")
+        set_up(twin, "bob")
+        with (
+            Cluster(
+                "raftkv", tmp_path / "standby", flags=(f"--follow={board.url}", *flags)
+            ) as ours,
+            primary.client(**ROOT) as source,
+            ours.client(**ROOT) as client,
+        ):
+            wait_for(lambda: promote(ours, "--dry-run") == 0, 60, "it follows")
+            source.user_change_password("root", "another")
+            wait_told(client, "authentication failed")
+            board.switch(twin.endpoints[0])
+            wait_for(lambda: promote(ours) == 0, 60, "it takes over")
+            assert (client.get("a"), client.user_list()) == (b"bob", ("bob", "root"))

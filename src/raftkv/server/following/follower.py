@@ -14,7 +14,7 @@ from typing import Final
 
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
-from kvclient import KvClientError, RequestError
+from kvclient import KvClientError
 from kvclient.archive.phases import read_status
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
@@ -113,7 +113,7 @@ class Follower(threading.Thread):
         """Follow, and begin again after whatever went wrong."""
         pause_s = PAUSE_S
         while not self._is_over.is_set():
-            before, is_refused = self._host.machine.kv.revision, False
+            before = self._host.machine.kv.revision
             try:
                 self._follow()
             except NewCopyNeeded as error:
@@ -121,13 +121,12 @@ class Follower(threading.Thread):
             except (KvClientError, NotAppliedError, DamagedDatabaseError, OSError) as error:
                 self._note(str(error))
                 self._source.recover(error)
-                is_refused = isinstance(error, RequestError)
             except Exception as error:  # noqa: BLE001 - our bug: the member serves on
                 _LOG.exception("following failed")
                 self._note(f"{type(error).__name__}: {error}")
-            if not is_refused:  # a login that ends breaks no connection
-                self._progress.is_doubted, self._progress.is_comparison_futile = True, False
-                self._progress.are_users_doubted = True
+            # Also after a refusal: no connection stands in the pause, so a restore may go unseen.
+            self._progress.is_doubted, self._progress.is_comparison_futile = True, False
+            self._progress.are_users_doubted = True
             if self._host.machine.kv.revision != before:
                 pause_s = PAUSE_S
             self._is_over.wait(pause_s)
