@@ -2,9 +2,9 @@
 
 Two archivers collect what a cluster writes and bring it into one store, which is away at times. They
 die with what they have not written yet, lose their disks, and go on where the store and their own
-disk end; a compaction may be faster. Whatever the store then holds must be the history: each chain
-of segments has exactly the changes after its beginning, where it ends early a gap was reported, and
-a time gives the revision of that time. Planted bugs must be found.
+disk end; a compaction may be faster, and a calendar wrong. Whatever the store then holds must be the
+history: each chain of segments has exactly the changes after its beginning, where it ends early a gap
+was reported, and a time gives the revision of that time. Planted bugs must be found.
 """
 
 from __future__ import annotations
@@ -41,12 +41,17 @@ class Archiver:
     collector: Collector | None = None
     spool: dict[str, bytes] = field(default_factory=dict)
     is_cut_off: bool = False
+    error_s: int = 0
+    """Of its calendar."""
 
 
 class World:
     def __init__(self, seed: int) -> None:
         self.chance = random.Random(seed)
         self.lease_chance = random.Random(seed)
+        self.has_wrong_clocks = seed % 3 == 2
+        self.misdated: set[int] = set()
+        """Revisions that were taken by a wrong calendar."""
         self.now = START
         self.events: list[list[m.Event]] = [[], []]
         """Of each revision; the first two have none."""
@@ -70,6 +75,7 @@ class World:
         steps: list[Callable[[], None]] = [self.write] * 12 + [self.deliver] * 12 + [self.wait] * 6
         steps += [self.upload] * 6 + [self.start] * 3 + [self.cut_off] * 2
         steps += [self.compact, self.die, self.lose, self.move_store]
+        steps += [self.reboot] * 2 * self.has_wrong_clocks
         self.go_on(self.archivers[0])
         for _ in range(STEPS):
             self.chance.choice(steps)()
@@ -103,6 +109,9 @@ class World:
     def wait(self) -> None:
         """Changes may wait for an archiver that is busy: it looks at the cluster all the same."""
         for archiver in self.archivers:
+            if archiver.error_s and self.chance.random() < 0.3:
+                self.take_all(archiver)
+                archiver.error_s = 0
             if self.chance.random() < 0.7:
                 self.take_all(archiver)
         for _ in range(self.chance.choice([1, 1, 2, 30])):
@@ -121,7 +130,8 @@ class World:
     def look(self, archiver: Archiver) -> None:
         collector = archiver.collector
         if collector is not None and not archiver.is_cut_off:
-            collector.see(CLUSTER, Look(self.revision, self.now, self.now, self.now))
+            second = self.now + archiver.error_s
+            collector.see(CLUSTER, Look(self.revision, self.now, self.now, second))
             self.ask_for_leases(collector, may_guess=self.lease_chance.random() < 0.3)
 
     def ask_for_leases(self, collector: Collector, *, may_guess: bool = False) -> None:
@@ -157,7 +167,9 @@ class World:
             return
         events = [event for one in self.events[first : first + count] for event in one]
         leases = {event.kv.lease for event in events if event.kv and event.kv.lease}
-        collector.take(list(rows_of(events)), leases, self.now, self.now)
+        collector.take(list(rows_of(events)), leases, self.now, self.now + archiver.error_s)
+        if collector.second > self.now:
+            self.misdated |= set(range(first, collector.next_revision))
 
     def finish(self, archiver: Archiver) -> None:
         if archiver.collector is None:
@@ -186,6 +198,15 @@ class World:
             spans = [span for span in map(parse_name, names) if span]
             archiver.collector = Collector(max(chain.find_end(spans) + 1, 2))
             self.look(archiver)
+
+    def reboot(self) -> None:
+        """Cleanly, and with a calendar that is ahead for a while."""
+        archiver = self.chance.choice(self.archivers)
+        archiver.is_cut_off = False
+        self.take_all(archiver)
+        self.finish(archiver)
+        archiver.collector, archiver.error_s = None, 100_000
+        self.start()
 
     def die(self) -> None:
         self.chance.choice(self.archivers).collector = None
@@ -255,7 +276,14 @@ class World:
             return  # it does not know
         assert self.made[found] < second, "a change from after the time"
         after = self.made[found + 1] if found < end else second
-        assert after >= second - SILENT_S, "a change from before is missing"
+        # Nothing shows that a calendar was wrong until a change from before the time has the right one.
+        is_shown = any(
+            found < one.revision and one.second < second - SILENT_S
+            for segment in history.segments(end)
+            for one in segment.moments
+        )
+        if found + 1 not in self.misdated or is_shown:
+            assert after >= second - SILENT_S, "a change from before is missing"
 
 
 def run(seed: int, directory: Path) -> None:
@@ -329,6 +357,12 @@ def trust_a_guess(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collector, "ASKS_MAX", 1)
 
 
+def trust_the_first_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A calendar that was ahead counts, although it came to the same time again."""
+    real = History._find_passes
+    monkeypatch.setattr(History, "_find_passes", lambda one, second: real(one, second)[:1])
+
+
 @pytest.mark.parametrize(
     "plant",
     [
@@ -340,6 +374,7 @@ def trust_a_guess(monkeypatch: pytest.MonkeyPatch) -> None:
         end_at_gaps,
         trust_the_last_segment,
         trust_a_guess,
+        trust_the_first_pass,
     ],
 )
 def test_planted_bugs_are_found(

@@ -74,6 +74,7 @@ class Header:
     last: int
     first_second: int
     last_second: int
+    """The earliest and the latest: a calendar may have been set back between its changes."""
 
 
 @frozen
@@ -124,7 +125,7 @@ class SegmentBuilder:
         self._open_bytes = 0
 
     def add(self, rows: Sequence[Row], second: int, *, is_late: bool = False) -> None:
-        """Add whole revisions that follow those before; seconds never go back."""
+        """Add whole revisions that follow those before; after a second that goes back they are late."""
         self.first = self.first or revision_of(rows[0])
         self.last = revision_of(rows[-1])
         moment = Moment(second, self.last, is_late)
@@ -165,7 +166,7 @@ class SegmentBuilder:
         index = [_COUNTS.pack(len(self._moments), len(leases))]
         index += [_MOMENT.pack(*moment) for moment in self._moments]
         index += [_LEASE.pack(*lease) for lease in sorted(leases.items())]
-        seconds = self._moments[0].second, self._moments[-1].second
+        seconds = min(self._moments).second, max(self._moments).second
         head = _HEADER.pack(_MAGIC, FORMAT, self.cluster_id, self.first, self.last, *seconds)
         parts = [head, _CRC.pack(zlib.crc32(head)), _pack(b"".join(index)), *self._blocks]
         digest = hashlib.sha256()

@@ -52,7 +52,7 @@ class Collector:
     cluster_id: int = 0
     """0 until the cluster has answered."""
     second: int = 0
-    """Of the last change. A calendar that is set back does not set back the archive's."""
+    """Of the last change. It follows a calendar that is set back by more than ``SILENT_S`` only."""
     age_s: float = AGE_S
     newest: Sequence[Row] = ()
     """Among them all rows of the revision before the next, as far as they are known."""
@@ -126,8 +126,9 @@ class Collector:
         # Ctrl-C may raise in the middle: then there is no segment, rather than half a revision.
         builder, self._builder = self._builder or SegmentBuilder(self.cluster_id), None
         for part, seen in self._date(rows, Look(last, now_s, now_s, second)):
-            self.second = max(self.second, seen.second)
-            builder.add(part, self.second, is_late=not self._knows_time(seen))
+            is_set_back = seen.second < self.second - SILENT_S
+            self.second = seen.second if is_set_back else max(self.second, seen.second)
+            builder.add(part, self.second, is_late=not self._knows_time(seen) or is_set_back)
         self._named |= leases
         self._unasked |= dict.fromkeys(leases, ASKS_MAX)
         self.next_revision = last + 1

@@ -6,10 +6,9 @@ import contextlib
 import fcntl
 import os
 import tempfile
-from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 from etcdwire.changes.rows import Row, change_of, revision_of
 from etcdwire.changes.segments import (
@@ -27,6 +26,7 @@ from etcdwire.changes.segments import (
     parse_name,
 )
 from kvclient.archive.chain import find_chain, find_end
+from kvclient.archive.collector import SILENT_S
 from kvclient.archive.errors import ArchiveError
 from kvclient.archive.times import format_time
 
@@ -36,6 +36,13 @@ _FOREIGN: Final = (
     "has another revision {} than what comes before it: a cluster was restored, and one archive has "
     "its history from before and after"
 )
+
+
+class _Pass(NamedTuple):
+    """The last revision before a time, and the changes that came next; none at the archive's end."""
+
+    revision: int
+    after: Moment | None
 
 
 def write_segment(folder: Path, name: str, data: bytes) -> None:
@@ -235,39 +242,62 @@ class History:
             ArchiveError: the archive does not know, or does not reach that far.
         """
         asked = format_time(second)
+        passes = self._find_passes(second)
+        # A calendar that was set back had most likely jumped ahead before: that pass says nothing.
+        if any(one.after and not one.after.is_late for one in passes[:-1]):
+            revisions = " and at ".join(f"revision {one.revision}" for one in passes)
+            raise ArchiveError(
+                f"{asked}: the archiver's clock was set back, so that it came to this time at "
+                f"{revisions}: name a revision"
+            )
+        revision, after = passes[-1] if passes else (0, None)
         # Others may have been made within the second of the last one.
-        if not self._chain or second > self.last_second:
+        if not self._chain or (revision and after is None):
             if self._chain and not self._has_gap:
                 raise ArchiveError(
                     f"{asked} is after the last archived change, revision {self.last_revision} of "
                     f"{format_time(self.last_second)}: name that revision to go there"
                 )
             raise ArchiveError(f"{asked}: {self.describe_end()}")
-        before: Moment | None = None
-        after: Moment | None = None
-        seconds = [self._headers[span].first_second for span in self._chain]
-        at = max(bisect_right(seconds, second - 1) - 1, 0)
-        for span in self._chain[at : at + 2]:
-            segment = self._read(span)
-            if segment is None:
-                return self.find_revision(second)
-            for moment in segment.moments:
-                if moment.second < second:
-                    before = moment
-                else:
-                    after = after or moment
-        if before is None or before.revision < self.revision:
+        if after is None or revision < self.revision:
             raise ArchiveError(
                 f"{asked} is before revision {self.revision}, where this history begins, or the "
                 "archive does not know: take an older snapshot, or name a revision"
             )
-        if after and after.is_late:
+        if after.is_late:
             raise ArchiveError(
-                f"{asked}: revisions {before.revision + 1} to {after.revision} were archived late, "
+                f"{asked}: revisions {revision + 1} to {after.revision} were archived late, "
                 f"at {format_time(after.second)}, and may have been made before or after: name the "
                 "revision instead"
             )
-        return before.revision
+        return revision
+
+    def _find_passes(self, second: int) -> list[_Pass]:
+        """Where the archiver's calendar came to a second: more than once if it was set back."""
+        passes: list[_Pass] = []
+        before = 0  # the last revision, as long as the calendar is before that second
+        end = peak = 0
+        for span in self._chain:
+            header = self._headers[span]
+            moments: Iterable[Moment] = (Moment(header.last_second, span.last),)
+            if header.last_second >= second and (before or header.first_second < second):
+                segment = self._read(span)
+                if segment is None:
+                    return self._find_passes(second)
+                moments = segment.moments
+            for moment in moments:
+                if moment.revision <= end:
+                    continue
+                # Archivers that take turns may differ a little.
+                if moment.second < second and (
+                    before or not end or moment.second < peak - SILENT_S
+                ):
+                    before = moment.revision
+                elif before:
+                    passes.append(_Pass(before, moment))
+                    before = 0
+                end, peak = moment.revision, max(peak, moment.second)
+        return [*passes, _Pass(before, None)] if before else passes
 
     def _read(self, span: Span) -> Segment | None:
         """A segment of the chain; nothing if it is damaged: then the chain goes on without it."""

@@ -287,24 +287,6 @@ def test_a_time_among_late_changes_is_refused(tmp_path: Path) -> None:
     assert history.find_revision(DAY + 9) == 8
 
 
-def test_a_calendar_that_was_wrong_for_a_moment_leaves_the_time_open(tmp_path: Path) -> None:
-    """Otherwise the state before the moment would be taken for that of the whole day after it."""
-    collector = Collector(2, cluster_id=1)
-    for revision in range(2, 12):
-        now_s = float(revision)
-        second = DAY + revision + (86400 if 5 <= revision < 8 else 0)
-        collector.see(1, Look(revision - 1, now_s - 0.5, now_s - 0.5, second))
-        row = encode_key_value(b"k", 2, revision, revision - 1, b"", 0)
-        collector.take([(revision << 21, row)], set(), now_s, second)
-    made = collector.cut()
-    assert made is not None
-    write_segment(tmp_path, *made)
-    history = History(tmp_path, 2)
-    assert history.find_revision(DAY + 4) == 3
-    with pytest.raises(ArchiveError, match="revisions 5 to 5 were archived late"):
-        history.find_revision(DAY + 10)
-
-
 def test_a_folder_is_private_and_has_whole_files_only(tmp_path: Path) -> None:
     path = keep(tmp_path, 2, 6)
     assert path.stat().st_mode & 0o777 == 0o600
@@ -372,3 +354,49 @@ def test_a_damaged_beginning_can_be_moved_away(tmp_path: Path) -> None:
         read()
     damaged.unlink()
     assert read() == [5, 6]
+
+
+def keep_by_calendar(folder: Path, errors: dict[int, int], size: int, restart: int = 0) -> History:
+    """Revisions 2 to 39, each made at its second. ``errors``: of the calendar, from a revision on."""
+    collector, error = Collector(2, cluster_id=1), 0
+    for revision in range(2, 40):
+        error = errors.get(revision, error)
+        now_s, second = float(revision), DAY + revision + error
+        if revision == restart:
+            collector = Collector(revision, 1, collector.second)
+        collector.see(1, Look(revision - 1, now_s - 0.5, now_s - 0.5, second))
+        row = encode_key_value(b"k", 2, revision, revision - 1, b"", 0)
+        collector.take([(revision << 21, row)], set(), now_s, second)
+        if (revision % size == 0 or revision + 1 in (restart, 40)) and (made := collector.cut()):
+            write_segment(folder, *made)
+    return History(folder, 2)
+
+
+@pytest.mark.parametrize("size", [1, 4, 100])
+def test_a_time_that_the_calendar_had_twice_is_refused(size: int, tmp_path: Path) -> None:
+    """The archiver starts with a clock that is ahead, so it sees no jump before the correction."""
+    history = keep_by_calendar(tmp_path, {10: 3600, 13: 0}, size, restart=10)
+    assert history.find_revision(DAY + 8) == 7
+    for second in (20, 100, 3611):
+        with pytest.raises(ArchiveError, match=r"clock was set back, .* revision \d+ and at"):
+            history.find_revision(DAY + second)
+
+
+@pytest.mark.parametrize("size", [1, 4, 100])
+def test_a_calendar_that_jumped_ahead_costs_only_the_times_of_then(
+    size: int, tmp_path: Path
+) -> None:
+    history = keep_by_calendar(tmp_path, {10: 86400, 15: 0}, size)
+    for second in (*range(3, 10), *range(16, 40)):
+        assert history.find_revision(DAY + second) == second - 1
+    for second in range(10, 16):
+        with pytest.raises(ArchiveError, match=r"name (a|the) revision"):
+            history.find_revision(DAY + second)
+
+
+def test_a_calendar_that_fell_behind_leaves_the_revision_in_the_error(tmp_path: Path) -> None:
+    """Nobody knows that it was right before."""
+    history = keep_by_calendar(tmp_path, {10: -3600, 15: 0}, 4)
+    assert history.find_revision(DAY + 20) == 19
+    with pytest.raises(ArchiveError, match="at revision 5 and at revision 14: name a revision"):
+        history.find_revision(DAY + 6)
