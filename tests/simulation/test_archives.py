@@ -132,7 +132,13 @@ class World:
         if collector is not None and not archiver.is_cut_off:
             second = self.now + archiver.error_s
             collector.see(CLUSTER, Look(self.revision, self.now, self.now, second))
+            self.check_whole(collector)
             self.ask_for_leases(collector, may_guess=self.lease_chance.random() < 0.3)
+
+    def check_whole(self, collector: Collector) -> None:
+        """What its metric says is true."""
+        if collector.next_revision <= self.revision and not self.has_wrong_clocks:
+            assert collector.find_whole_second() <= self.made[collector.next_revision]
 
     def ask_for_leases(self, collector: Collector, *, may_guess: bool = False) -> None:
         """A standby guesses at first."""

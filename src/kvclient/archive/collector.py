@@ -100,6 +100,15 @@ class Collector:
                 "use another folder for this one"
             )
 
+    def find_whole_second(self) -> int:
+        """Until when every change was taken; 0 while that is not known.
+
+        Only a look tells: a member that lags has nothing new either, and what it sends may be old.
+        """
+        self._pass_looks(self.next_revision)
+        look = self._before
+        return look.second - int(look.answered_s - look.asked_s) if look else 0
+
     def _pass_looks(self, revision: int) -> None:
         """Go to the first look that showed a revision."""
         while self._looks and self._looks[0].revision < revision:

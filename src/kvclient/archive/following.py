@@ -257,14 +257,19 @@ class Following:
         (rows, leases), came_s, second = answer
         collector.take(rows, leases, came_s, second)
         if collector.wait_s is None:
-            self._note(collector.next_revision - 1, second)
+            self._note_kept()
+
+    def _note_kept(self) -> None:
+        second = self._collector.find_whole_second()
+        if second:
+            self._note(self._collector.next_revision - 1, second)
 
     def _finish(self) -> None:
         self._ask_for_leases()
         segment = self._collector.cut()
         if segment is not None:
             self._keep(*segment)
-            self._note(self._collector.next_revision - 1, self._collector.second)
+            self._note_kept()
 
 
 def _read(
