@@ -16,8 +16,9 @@ from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError
 from kvclient.archive.phases import read_grants, read_part
-from kvclient.archive.sparing import spare_leader
+from kvclient.archive.sparing import Due, is_lagging, spare_leader
 from kvclient.client import Client
+from kvclient.connections.connection import Connection
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.watches import CompactedError, Cursor, Watch
 
@@ -62,6 +63,8 @@ class RowCursor(Cursor):
 
     taken: Batch = ([], set())
     """What the last answer had."""
+    endpoint = ""
+    """Where answers come from."""
 
     def __init__(self, collector: Collector) -> None:
         super().__init__(ALL_KEYS, ALL_KEYS, collector.next_revision)
@@ -74,6 +77,7 @@ class RowCursor(Cursor):
         Raises:
             DivergedError: the cluster has another history.
         """
+        self.endpoint = endpoint
         found = None if self._fragments else read_rows(body)
         if found is not None:
             return m.WatchResponse() if self.take_rows(*found) else None
@@ -154,6 +158,7 @@ class Following:
         self._is_over = threading.Event()
         self._looked_s = 0.0
         """When the cluster was asked for its revision."""
+        self._due = Due()
 
     def stop(self) -> None:
         """End ``run`` soon, from any thread."""
@@ -203,14 +208,19 @@ class Following:
             with contextlib.suppress(Unavailable):
                 self._client.log_in_again()
 
-    def _look(self) -> None:
-        """Ask for what changes do not say: when they were there, and how long leases are granted for."""
+    def _look(self) -> bool:
+        """Ask for what changes do not say: when they were there, and how long leases are granted for.
+
+        Returns whether some are overdue.
+        """
         self._looked_s = time.monotonic()
         cluster_id, look, retirement = look_at_any(self._client)
         self._collector.see(cluster_id, look)
         self._ask_for_leases()
         if retirement is not None and self._collector.next_revision > look.revision:
             raise retirement
+        is_time = self._due.note(look.answered_s, look.revision)
+        return is_time and self._collector.next_revision <= self._due.revision
 
     def _ask_for_leases(self) -> None:
         asked = self._collector.list_new_leases()
@@ -224,9 +234,9 @@ class Following:
         return PAUSE_S if due_s is None else min(due_s - time.monotonic(), PAUSE_S)
 
     def _follow(self) -> None:
-        """Take changes from one watch until it ends."""
+        """Take changes from one watch until it ends, or its member lags."""
         self._look()
-        spare_leader(self._client)
+        spare_leader(self._client, self._due.revision)
         answers: queue.Queue[Answer] = queue.Queue(ANSWERS_MAX)
         watch = Watch(self._client, ALL_KEYS, ALL_KEYS)
         watch.cursor = cursor = RowCursor(self._collector)
@@ -236,7 +246,10 @@ class Following:
         try:
             while not self._is_over.is_set():
                 if time.monotonic() - self._looked_s >= LOOK_S:
-                    self._look()
+                    if self._look() and is_lagging(
+                        self._client, cursor.endpoint, self._due.revision
+                    ):
+                        return
                     watch.request_progress()
                 self._take(answers)
         finally:
@@ -317,9 +330,15 @@ def _read(
 
 def _pull(client: Client, cursor: RowCursor, ended: threading.Event) -> Iterator[Batch]:
     """What raftkvd passes on, over one connection after the other."""
+
+    def dial() -> Connection:
+        connection = client.dial()
+        cursor.endpoint = connection.endpoint
+        return connection
+
     while not ended.is_set():
         try:
-            for cluster_id, rows in pull_changes(client, cursor.next_revision - 1):
+            for cluster_id, rows in pull_changes(client, cursor.next_revision - 1, dial):
                 cursor.demand_cluster(cluster_id)
                 leases = {lease for row in rows if (lease := lease_of(row[1]))}
                 yield cursor.taken if cursor.take_rows(rows, leases) else ([], set())

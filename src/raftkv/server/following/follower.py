@@ -148,7 +148,7 @@ class Follower(threading.Thread):
         if standing.state.phase == Phase.PRIMARY:
             self._begin(0)  # no writes from now on, even if the primary cannot be reached
             standing = ask_loop(self._host, self._look)
-        spare_leader(source.client)
+        spare_leader(source.client, self._progress.due_revision)
         header = source.read_header()
         try:
             self._go_on(standing, header)
@@ -227,6 +227,7 @@ class Follower(threading.Thread):
 
     @contextmanager
     def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Iterator[Backlog]:
+        self._progress.endpoint = self._source.client.preferred_endpoint
         with Backlog(self._source.pin(header), start_revision, self._folder) as backlog:
             self._backlog = backlog
             try:

@@ -14,6 +14,7 @@ from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError
 from kvclient.archive.phases import read_status
+from kvclient.archive.sparing import Due, is_lagging
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.lease.lessor import UNKNOWN_TTL_S
@@ -96,6 +97,7 @@ class Lookout(threading.Thread):
         self._download = Download(spool)
         self._progress = progress
         self._is_over = threading.Event()
+        self._due = Due()
         self._rest_at_s = 0.0
         """When to ask next for what seldom changes."""
 
@@ -139,6 +141,8 @@ class Lookout(threading.Thread):
         if retirement:
             return
         self._progress.note(asked_at_s, header.revision)
+        if here.is_following and not is_whole:
+            self._leave_lagging(here, header.revision)
         if here.is_following and self._may_bring(is_whole=is_whole):
             if not (is_whole or self._is_etcd) and time.monotonic() >= self._rest_at_s:
                 announce(source.client)  # not within a switch, while nobody takes writes
@@ -149,6 +153,15 @@ class Lookout(threading.Thread):
                     self._progress.note_rest(asked_at_s, str(error))
                     raise
                 self._progress.note_rest(asked_at_s, "")
+
+    def _leave_lagging(self, here: _Here, revision: int) -> None:
+        """Have changes taken from another member, if they are overdue because this one lacks them."""
+        progress, client = self._progress, self.source.client
+        if not self._due.note(time.monotonic(), revision):
+            return
+        progress.due_revision = due = self._due.revision
+        if here.revision < due and is_lagging(client, progress.endpoint, due):
+            progress.end_changes()
 
     def _may_bring(self, *, is_whole: bool) -> bool:
         """Whether the primary's users, leases and compactions belong to the keys that are here.

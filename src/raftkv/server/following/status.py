@@ -31,6 +31,10 @@ class Progress:
         """Whether this member has stopped the primary to take over from it."""
         self.end_changes: Callable[[], None] = lambda: None
         """Ends the connection over which changes are taken: the next one compares both histories."""
+        self.endpoint = ""
+        """Where that connection leads."""
+        self.due_revision = 0
+        """A member of the primary that lacks it lags, and is not read from."""
         self.compared_at_s = math.inf
         """From then on the primary counts as one that has the history that is here."""
         self.is_doubted = False
