@@ -23,7 +23,7 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.errors import ApiError, Code
-from etcdwire.own_services.standby import SERVICE
+from etcdwire.own_services.standby import SERVICE, is_stop_mark
 from etcdwire.protobuf import Message, decode, encode
 from kvclient import Client, KvClientError, RequestError, Unavailable
 from raftkv.api.access import Caller
@@ -183,6 +183,7 @@ class PrimaryClient(Client):
         assert cast(Turn, self.turn).is_taken or not is_brought, "older answers may replace it"
         if self.switching and path.endswith((b"/HandOver", b"/Alarm")):
             assert not self.switching.is_doubted, "the primary may have another history"
+        assert not world.has_lone_guard(), "a member that restarts would miss writes"
         world.happen(self.standby)
         if world.is_etcd and path.startswith(SERVICE):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
@@ -195,6 +196,20 @@ class PrimaryClient(Client):
         if not world.is_quiet and world.chance.random() < 0.003:
             raise Unavailable("the connection broke before the answer", is_ambiguous=True)
         return answer
+
+    def dial(self, timeout_s: float | None = None) -> Any:
+        """For the ends of alarms, which are sent together."""
+
+        def unary_many(path: bytes, bodies: Sequence[bytes], *_: object) -> list[bytes]:
+            world = self.world
+            world.happen(self.standby)
+            world.pause(0.2)
+            for body in bodies:
+                world.primary.ask(path, decode(m.AlarmRequest, body), m.AlarmResponse)
+            world.happen(self.standby)
+            return [b""]
+
+        return SimpleNamespace(unary_many=unary_many, close=lambda: None)
 
 
 class PrimarySource(Source):
@@ -314,6 +329,7 @@ class World:
         self.is_etcd = self.chance.random() < 0.5
         self.primary = Cluster(1, self.chance)
         self.primary.is_old_etcd = self.is_etcd and seed % 2 == 0
+        self.had_rival = False
         self.answering: Iterator[Cluster] = iter(())
         """Who is at the primary's address for each of the next calls; the last one stays."""
         self.part = Following(cast(Any, self.primary), lambda: self.now_s)
@@ -385,7 +401,14 @@ class World:
         ):
             self.set_rival(m.AlarmAction.DEACTIVATE if is_there else m.AlarmAction.ACTIVATE)
 
+    def has_lone_guard(self) -> bool:
+        """Whether an old etcd does not obey a guard that is on, unless a rival without one caused that."""
+        self.had_rival &= bool(self.primary.machine.alarms.active)
+        guards = [one for one, kind in self.primary.machine.alarms.active if is_stop_mark(one)]
+        return bool(guards) and not self.primary.obeyed and not self.had_rival
+
     def set_rival(self, action: m.AlarmAction) -> None:
+        self.had_rival = True
         self.primary.set_alarm(action, RIVAL, etcd_stop.ALARM)
 
     def choose(self, caller: Standby) -> None:

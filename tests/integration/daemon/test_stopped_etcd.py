@@ -11,10 +11,15 @@ from etcdwire import messages as m
 from kvclient import Client, KvClientError, RequestError
 from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from tests.kit.engines import engine
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports
+from tests.kit.switchboard import Switchboard
 
 QUOTA_BYTES = 1 << 20
 MARK = make_mark(1, ["http://standby:2379"], 1)
+DEACTIVATE = b"\x08\x02\x10"
+"""How the request begins that ends an alarm."""
+HEADERS = b"\x01"
+"""The type of the frame that a call begins with."""
 
 
 @pytest.fixture(params=[engine("etcd"), engine("newest")])
@@ -72,4 +77,35 @@ def test_an_etcd_that_is_damaged_within_a_switch_stays_stopped(primary: Cluster)
         with pytest.raises(KvClientError, match="was on before"):
             stopped.retire()
         stopped.go_on()
+        assert_stopped(client)
+
+
+def test_a_break_leaves_no_alarm_alone(primary: Cluster) -> None:
+    """etcd 3.4 would take writes then, but not a member that restarts: it would lack them for good."""
+    ends: list[bytes] = []
+
+    def is_call_after_an_end(data: bytes) -> bool:
+        if DEACTIVATE in data:
+            ends.append(data)
+            return False
+        return bool(ends) and data[3:4] == HEADERS
+
+    with Switchboard(primary.endpoints[0]) as board, Client(board.url, timeout_s=20) as client:
+        stopped = StoppedEtcd(client, MARK)
+        board.switch(f"http://127.0.0.1:{free_ports(1)[0]}", is_call_after_an_end)
+        stopped.go_on()
+    with primary.client() as client:
+        assert not client.alarm_list()
+
+
+def test_who_gives_way_to_another_standby_leaves_no_alarm(primary: Cluster) -> None:
+    """It would be alone once the other one gives up, too."""
+    other = make_mark(2, ["http://other:2379"], 1)
+    with primary.client() as client:
+        stopped = StoppedEtcd(client, MARK)
+        for alarm in client.alarm_list():
+            request = m.AlarmRequest(m.AlarmAction.ACTIVATE, other, m.AlarmType[alarm.kind])
+            client.call(b"/etcdserverpb.Maintenance/Alarm", request, m.AlarmResponse)
+        stopped.go_on()
+        assert {alarm.member_id for alarm in client.alarm_list()} == {other}
         assert_stopped(client)

@@ -8,7 +8,8 @@ leader left behind, and no attempt ends the alarm of another one.
 
 Before 3.6, etcd obeys only the kind of alarm that began last, and none once a kind has ended. A full
 quota would then take the place of CORRUPT. So there NOSPACE is on for as long, as a guard: it cannot
-begin again.
+begin again. Both end together. While only one is on, such an etcd takes writes, but a member that
+starts obeys it and leaves them out for good.
 
 | bits | mark |
 | --- | --- |
@@ -23,11 +24,12 @@ from __future__ import annotations
 import contextlib
 import re
 import zlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.own_services.standby import STOP_MARK
+from etcdwire.own_services.standby import STOP_MARK, is_stop_mark
+from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError
 from kvclient.methods.maintenance import Alarm
 
@@ -62,17 +64,27 @@ def list_stops(client: Client) -> list[Alarm]:
     return [alarm for alarm in client.alarm_list() if alarm.kind == KIND]
 
 
-def end_alarms(client: Client, alarms: Iterable[Alarm]) -> bool:
-    """End alarms of ours; whether any was ended.
+def end_alarms(client: Client, ours: Collection[Alarm]) -> bool:
+    """End alarms of ours, without waiting for one after the other; whether any was ended.
 
-    A guard stays while another stop is on, which etcd would no longer obey.
+    A guard stays while a stop is on that has none of its own: etcd would no longer obey that.
     """
-    has_ended = False
-    for alarm in sorted(alarms, key=lambda alarm: alarm.kind != KIND):
-        if alarm.kind == KIND or not list_stops(client):
-            client.alarm_disarm(alarm)
-            has_ended = True
-    return has_ended
+    if not ours:
+        return False
+    others = set(client.alarm_list()).difference(ours)
+    stops = (alarm.member_id for alarm in others if alarm.kind == KIND)
+    are_guarded = all(Alarm(mark, GUARD_KIND) in others and is_stop_mark(mark) for mark in stops)
+    requests = [
+        encode(m.AlarmRequest(m.AlarmAction.DEACTIVATE, alarm.member_id, m.AlarmType[alarm.kind]))
+        for alarm in sorted(ours, key=lambda alarm: alarm.kind != KIND)
+        if alarm.kind == KIND or are_guarded
+    ]
+    if not requests:
+        return False
+    with contextlib.closing(client.dial()) as connection:
+        return bool(
+            list(connection.unary_many(_ALARM, requests, client.share_s, client.metadata()))
+        )
 
 
 class StoppedEtcd:
