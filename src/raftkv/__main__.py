@@ -15,8 +15,7 @@ def main() -> None:
 
     gc.freeze()
     gc.enable()
-    signal.signal(signal.SIGHUP, hang_up)
-    sys.exit(run(sys.argv[1:]))
+    sys.exit(run(sys.argv[1:], lambda: signal.signal(signal.SIGHUP, hang_up)))
 
 
 if __name__ == "__main__":

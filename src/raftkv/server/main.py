@@ -68,9 +68,11 @@ _NO_GUARD: Final = Guard()
 _LOG: Final = logging.getLogger("raftkv")
 
 
-def run(arguments: Sequence[str]) -> int:
-    """Run ``raftkvd``; the exit code."""
+def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> int:
+    """Run ``raftkvd``; the exit code. ``heed_hang_up`` is called once no audit log needs SIGHUP."""
     use_all_descriptors()
+    if arguments and arguments[0] in ("gateway", "grpc-proxy"):
+        heed_hang_up()
     if arguments and arguments[0] == "gateway":
         from raftkv.server.proxies.tcp import run_gateway  # noqa: PLC0415 - members need none of them
 
@@ -91,6 +93,8 @@ def run(arguments: Sequence[str]) -> int:
     try:
         raw = flags.read(arguments, os.environ)
         config = check(raw)
+        if config.audit is None:
+            heed_hang_up()
         start_logging(config.log_level)
         for doubt in list_doubts(raw, config):
             _LOG.warning("%s", doubt)
@@ -125,8 +129,6 @@ class _Daemon:
     def run(self) -> int:
         """Check, open, serve, stop."""
         config = self._config
-        if config.audit is not None:  # logrotate does not wait for a start
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)
         is_restart = data_dir.has_member(config)
         if not is_restart:
             check_first_start(config)

@@ -388,3 +388,28 @@ def test_a_file_that_was_deleted_is_made_again(tmp_path: Path) -> None:
         with cluster.client() as client:
             client.put("k", "")
         wait_for(lambda: file.exists() and read_lines(file), 10, "the line is in a new file")
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+def test_sighup_waits_for_the_settings(has_log: bool, tmp_path: Path) -> None:
+    """They come through a pipe. Without an audit log the signal ends the member, as any program."""
+    file = tmp_path / "settings"
+    os.mkfifo(file)
+    cluster = Cluster("raftkv", tmp_path)
+    cluster.make_members(["m0"])
+    member = cluster.members[0]
+    flags = member.arguments[member.arguments.index("--name") : -1]
+    settings = {name[2:]: value for name, value in zip(flags[::2], flags[1::2], strict=True)}
+    member.arguments[member.arguments.index("--name") :] = [f"--config-file={file}"]
+    member.start()
+    try:
+        assert member.process is not None
+        with file.open("w") as pipe:
+            member.process.send_signal(signal.SIGHUP)
+            json.dump(settings | ({"audit-log": str(tmp_path / "audit")} if has_log else {}), pipe)
+        cluster.wait_healthy()
+        if not has_log:
+            member.process.send_signal(signal.SIGHUP)
+            assert member.process.wait(60) == -signal.SIGHUP
+    finally:
+        cluster.kill()
