@@ -8,6 +8,7 @@ import contextlib
 import logging
 import secrets
 import time
+from collections.abc import Iterator
 from dataclasses import fields, replace
 
 import ops
@@ -78,6 +79,7 @@ class Reconciler:
         self._report: status.Report | None = None
         self._app_report: status.Report | None = None
         self._look: tuple[JujuFacts, Facts] | None = None
+        self._is_pausing = False
 
     @property
     def unit(self) -> str:
@@ -177,6 +179,15 @@ class Reconciler:
     def wake_peers(self, reason: str) -> None:
         """Give all other units a hook, for a change of the cluster that no databag shows."""
         self._publisher.write_nonce(f"{reason} {secrets.token_hex(4)}")
+
+    @contextlib.contextmanager
+    def try_pause(self) -> Iterator[None]:
+        """Let this unit count as paused within the block; the machine does not remember that."""
+        self._is_pausing = True
+        try:
+            yield
+        finally:
+            self._is_pausing = False
 
     def keep_look(self, juju: JujuFacts, facts: Facts) -> None:
         """Let the status of a hook that changes nothing rest on the look that it took."""
@@ -382,6 +393,8 @@ class Reconciler:
         """Look at the engine and the cluster, and join that with what Juju said."""
         token = juju.claim.token if juju.claim else ""
         engine = self._workload.inspect(token, juju.storage)
+        if self._is_pausing:
+            engine = replace(engine, is_paused=True)
         shown = (*juju.peers, *juju.leavers)
         others = [peer.client_url for peer in shown if peer.member_id and peer.client_url]
         own_url = (engine.client_url or juju.client_url) if engine.is_running else ""

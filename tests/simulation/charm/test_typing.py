@@ -242,6 +242,20 @@ def test_an_action_that_is_cut_short_spoils_no_later_one(
         judge(model)
 
 
+@pytest.mark.parametrize("before", ["prepare", "execute", "pause", ""])
+def test_a_pause_that_is_cut_short_and_another_one_leave_a_quorum(
+    tmp_path: Path, before: str
+) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        _, first, second = model.agents.values()
+        model.cut_action(first, "pause", {}, before)
+        run_action(model, "pause", {}, second)
+        pass_hours(model)
+        assert sum(unit.is_running for unit in model.staying) >= 2, describe(model)
+        correct_all(model)
+        judge(model)
+
+
 def meet_trouble(model: WholeModel, agent: Agent, trouble: str) -> None:
     """Let something happen to a unit that an operator has to see to."""
     if trouble == "paused":

@@ -11,7 +11,7 @@ import json
 import os
 import random
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -364,11 +364,20 @@ class WholeModel(Machines):
         self.trace.append(f"{agent.actor.name}: run {name} {dict(params)}: {problem or 'done'}")
         return problem
 
-    def cut_action(self, agent: Agent, name: str, params: Mapping[str, Any]) -> None:
-        """Cancel an action at its very end: the machine keeps what was done, Juju nothing."""
+    def cut_action(
+        self, agent: Agent, name: str, params: Mapping[str, Any], before: str = ""
+    ) -> None:
+        """Cancel an action: the machine keeps what was done, Juju nothing.
+
+        That happens ``before`` the first call of this method of the machine, or at the very end.
+        """
         self.hooks_run += 1
         event = agent.context.on.action(name, params=dict(params))
-        with suppress(testing.ActionFailed):
+        with ExitStack() as stack:
+            stack.enter_context(suppress(testing.ActionFailed, KeyboardInterrupt))
+            if before:
+                cut = mock.patch.object(agent.machine, before, side_effect=KeyboardInterrupt)
+                stack.enter_context(cut)
             agent.context.run(event, self.build_state(agent))
         agent.due.append("update_status")
         self.trace.append(f"{agent.actor.name}: run {name} {dict(params)}: cut short")

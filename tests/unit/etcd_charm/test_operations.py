@@ -110,6 +110,53 @@ def test_a_unit_whose_disk_fails_does_not_pause_after_it_said_no(bench, monkeypa
     assert not b.engine.is_paused
 
 
+def cut_short(*_):
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize("moment", ["prepare", "during_stop"])
+def test_no_hook_carries_out_a_pause_that_was_cut_short(bench, monkeypatch, moment):
+    """By then another member may be paused."""
+    b, state = with_three(bench)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(b.engine, moment, cut_short)
+        run_action(b, "pause", state)
+    b.run(b.context.on.update_status(), state)
+    assert b.engine.is_running
+
+
+def test_a_member_that_is_said_to_be_paused_already_does_not_run(bench):
+    b, state = with_three(bench)
+    b.engine.is_paused = True
+    assert run_action(b, "pause", state)["output"] == "paused already"
+    assert not b.engine.is_running
+
+
+def test_a_member_runs_again_if_its_pause_cannot_be_remembered(bench, monkeypatch):
+    def fail(*_, **__):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    def fill_disk():
+        monkeypatch.setattr(b.engine, "pause", fail)
+        monkeypatch.setattr(b.engine, "prepare", fail)
+
+    b, state = with_three(bench)
+    b.engine.during_stop = fill_disk
+    with pytest.raises(testing.ActionFailed, match=r"not paused: .* No space"):
+        run_action(b, "pause", state)
+    assert b.engine.is_running
+
+
+def test_a_hook_follows_a_resume_that_was_cut_short(bench, monkeypatch):
+    b, state = with_three(bench)
+    run_action(b, "pause", state)
+    b.engine.wakes.clear()
+    monkeypatch.setattr(b.engine, "prepare", cut_short)
+    with pytest.raises(KeyboardInterrupt):
+        run_action(b, "resume", state)
+    assert b.engine.wakes
+
+
 def test_pause_is_refused_where_the_cluster_cannot_spare_it(bench):
     b, state = with_three(bench)
     silence(b, "etcd1")

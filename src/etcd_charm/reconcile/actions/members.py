@@ -147,6 +147,8 @@ class MemberActions:
         """Stop this unit's member for work on its machine, if the cluster can spare it."""
         _, facts = self.context.observe()
         if facts.engine.is_paused:
+            if facts.engine.is_running:
+                self.context.carry_out()
             event.set_results({"output": "paused already"})
             return
         is_forced = event.params.get("force") is True
@@ -165,13 +167,27 @@ class MemberActions:
             heir = facts.view.find_heir()
             if heir is not None and not heir.is_full:
                 self.context.workload.hand_over(facts.serving_url, heir.member_id)
-        self.context.workload.pause(paused=True)
-        problem = self.context.reconcile() or self._find_lost_quorum(event)
+        with self.context.reconciler.try_pause():
+            problem = self.context.reconcile() or self._find_lost_quorum(event)
+        problem = problem or self._remember_pause(was_running=facts.engine.is_running)
         if problem:
-            self.context.workload.pause(paused=False)
             self.context.reconcile()
             raise ActionRefused(f"not paused: {problem}")
         event.set_results({"output": "stopped until the action resume"})
+
+    def _remember_pause(self, *, was_running: bool) -> str:
+        """Keep the stopped member so; return what is in the way.
+
+        This comes last. After an action that was cut short, a later hook would stop the member without
+        asking whether the cluster can spare it then.
+        """
+        try:
+            self.context.workload.pause(paused=True)
+        except OSError as error:
+            if was_running:  # no hook starts it while the disk takes no files
+                self.context.workload.start()
+            return f"the machine's disk takes no files: {error.strerror or error}"
+        return ""
 
     def _find_lost_quorum(self, event: ops.ActionEvent) -> str:
         """Return why the cluster cannot spare the member that has just stopped.
@@ -193,6 +209,7 @@ class MemberActions:
         return "another member stopped at the same moment, and without both there is no quorum"
 
     def _resume(self, event: ops.ActionEvent) -> None:
+        self.context.reconciler.wake("resuming")  # for an action that is cut short
         self.context.workload.pause(paused=False)
         self.context.carry_out()
         event.set_results({"output": self.context.reconciler.describe().message})
