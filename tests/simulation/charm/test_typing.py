@@ -242,6 +242,20 @@ def test_an_action_that_is_cut_short_spoils_no_later_one(
         judge(model)
 
 
+@pytest.mark.parametrize("before", ["execute", ""])
+def test_two_restores_in_a_row_that_are_cut_short_lose_nothing(
+    tmp_path: Path, before: str
+) -> None:
+    """Juju runs an action that waits before any hook."""
+    with begin_story(3, tmp_path, WholeModel, units=1) as model:
+        (agent,) = model.agents.values()
+        snapshot = {"path": str(next(tmp_path.glob("snapshot-*.db")))}
+        model.cut_action(agent, "restore", snapshot)
+        model.cut_action(agent, "restore", snapshot, before)
+        correct_all(model)
+        judge(model)
+
+
 @pytest.mark.parametrize("before", ["prepare", "execute", "pause", ""])
 def test_a_pause_that_is_cut_short_and_another_one_leave_a_quorum(
     tmp_path: Path, before: str

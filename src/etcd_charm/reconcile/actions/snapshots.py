@@ -233,6 +233,8 @@ class SnapshotActions:
             raise ActionRefused("a rebuild is under way")
         if facts.restore is not None:
             raise ActionRefused(f"{facts.restore.unit} restores already: cancel=true gives it up")
+        if facts.engine.is_swap_unrecorded:  # only its record tells that the data is ours
+            raise ActionRefused("a restore was cut short and is being ended: try again shortly")
         wanted = juju.describe_wanted()
         if wanted is None or juju.claim is None:
             raise ActionRefused("the unit is not set up yet: wait until it is active")
