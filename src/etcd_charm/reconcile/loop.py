@@ -259,6 +259,7 @@ class Reconciler:
         if neighbour:
             self._workload.schedule_wake(self.unit, MACHINE_S, "another unit has this machine")
             return self._report_neighbour(neighbour)
+        self._publisher.recover_issued(self._workload.load_issued())
         juju = self.read_juju()
         if juju.is_dying:
             return self._reconcile_dying(juju)

@@ -210,6 +210,17 @@ class Admin:
         raise Retry(problem)
 
 
+def order_urls(view: ClusterView | None) -> tuple[str, ...]:
+    """Return the voters' client URLs, the Raft leader's first: it answers without a detour."""
+    if view is None:
+        return ()
+    voters = sorted(
+        (voter for voter in view.voters if voter.is_reachable),
+        key=lambda voter: (voter.member_id != view.leader_id, voter.name),
+    )
+    return tuple(url for voter in voters for url in voter.client_urls)
+
+
 def _keep_users(client: Client, access: Access) -> None:
     roles, users = set(client.role_list()), set(client.user_list())
     if ROOT not in users:

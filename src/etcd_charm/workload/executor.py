@@ -50,7 +50,7 @@ from etcd_charm.cluster.steps import (
     UpdateMember,
 )
 from etcd_charm.workload import moves
-from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.archives import service as archiving
 from etcd_charm.workload.backups import restoring, schedule, snapshots, v2_keys
 from etcd_charm.workload.engines import config_files, service, sync_times
@@ -312,7 +312,7 @@ class LocalWorkload(Workload):
         return view
 
     def execute(self, step: Step, view: ClusterView | None) -> None:
-        urls = self._order_urls(view)
+        urls = order_urls(view)
         match step:
             case FoundCluster(token):
                 desired = self._desired
@@ -356,16 +356,6 @@ class LocalWorkload(Workload):
             case GiveUpRestore(restore_id, reason):
                 if not restoring.give_up(self._memory, restore_id, reason):
                     self._swap_restored(restore_id)
-
-    def _order_urls(self, view: ClusterView | None) -> tuple[str, ...]:
-        """Return the voters' client URLs, the Raft leader's first: it answers without a detour."""
-        if view is None:
-            return ()
-        voters = sorted(
-            (voter for voter in view.voters if voter.is_reachable),
-            key=lambda voter: (voter.member_id != view.leader_id, voter.name),
-        )
-        return tuple(url for voter in voters for url in voter.client_urls)
 
     def _start_joiner(self, urls: Sequence[str]) -> None:
         desired = self._desired
@@ -559,6 +549,12 @@ class LocalWorkload(Workload):
 
     def renew_certificates(self) -> None:
         self._memory.change(renews=True)
+
+    def load_issued(self) -> str:
+        return self._memory.load().issued
+
+    def save_issued(self, issued: str) -> None:
+        self._memory.change(issued=issued)
 
     def pause(self, *, paused: bool) -> None:
         self._memory.change(paused=paused)

@@ -242,6 +242,23 @@ def test_an_action_that_is_cut_short_spoils_no_later_one(
         judge(model)
 
 
+@pytest.mark.parametrize("unit", [0, 1])
+def test_certificates_of_actions_that_are_cut_short_can_be_revoked(
+    tmp_path: Path, unit: int
+) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        agents = list(model.agents.values())
+        for _ in range(2):
+            agents[unit].machine.wakes.clear()
+            model.cut_action(agents[unit], "generate-client-certificates", {"cn": "eve"})
+            assert agents[unit].machine.wakes
+        settle(model)
+        assert not run_action(model, "revoke-client-certificate", {"cn": "eve"}, agents[0])
+        settle(model)
+        assert [len(agent.machine.prepared[-1].revoked) for agent in agents] == [2, 2, 2]
+        assert "eve" not in model.roles
+
+
 @pytest.mark.parametrize("before", ["execute", ""])
 def test_two_restores_in_a_row_that_are_cut_short_lose_nothing(
     tmp_path: Path, before: str

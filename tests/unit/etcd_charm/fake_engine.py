@@ -165,6 +165,7 @@ class FakeEngine:
         self.engine = ""
         self.lacks = ""
         self.is_paused = False
+        self.issued = ""
         self.rebuild_id = ""
         self.rebuild_state = RebuildState.NONE
         self.position = LogPosition()
@@ -420,6 +421,12 @@ class FakeEngine:
 
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
         return (SnapshotEntry(target / "etcd-snapshot-1.tar.gz", 69_000, "2026-01-02"),)
+
+    def load_issued(self) -> str:
+        return self.issued
+
+    def save_issued(self, issued: str) -> None:
+        self.issued = issued
 
     def pause(self, *, paused: bool) -> None:
         self.is_paused = paused

@@ -133,15 +133,19 @@ class CredentialActions:
         return name, role
 
     def _remember(self, certificate: str, role: str) -> None:
-        """Show the other units what was handed out, so that it can be taken back."""
-        relation = self.context.charm.model.get_relation(PEER_RELATION)
+        """Record a certificate before anybody has it: on the machine too, for a hook to find.
+
+        Juju drops what an action has recorded if that is cancelled or loses power.
+        """
+        charm, workload = self.context.charm, self.context.workload
+        relation = charm.model.get_relation(PEER_RELATION)
         if relation is None:
             raise ActionRefused("there is no peer relation yet")
-        entry = credentials.describe_issued(certificate, role)
-        charm = self.context.charm
-        bag = relation.data[charm.app if charm.unit.is_leader() else charm.unit]
-        known = credentials.drop_ended(bags.decode_issued(bag.get(bags.ISSUED, "")))
-        bag[bags.ISSUED] = bags.encode_issued((*known, entry))
+        new = credentials.list_unrecorded(charm, relation, workload.load_issued())
+        new.append(credentials.describe_issued(certificate, role))
+        workload.save_issued(bags.encode_issued(new))
+        self.context.reconciler.wake("a certificate was issued")
+        credentials.record_issued(charm, relation, new)
 
     def _revoke(self, event: ops.ActionEvent) -> None:
         juju, facts = self.context.observe()

@@ -286,6 +286,21 @@ def describe_issued(certificate: str, role: str = "") -> bags.Issued:
     return bags.Issued(read_common_name(certificate), serial, ends, role)
 
 
+def list_unrecorded(charm: ops.CharmBase, peers: ops.Relation, issued: str) -> list[bags.Issued]:
+    """Return those of the certificates issued on this machine that Juju has no record of."""
+    places = ((charm.app, bags.ISSUED), (charm.app, bags.REVOKED), (charm.unit, bags.ISSUED))
+    lists = (bags.decode_issued(peers.data[owner].get(key, "")) for owner, key in places)
+    known = {entry.serial for entries in lists for entry in entries}
+    return [entry for entry in drop_ended(bags.decode_issued(issued)) if entry.serial not in known]
+
+
+def record_issued(charm: ops.CharmBase, peers: ops.Relation, new: Collection[bags.Issued]) -> None:
+    """Show the other units what was handed out, so that it can be taken back."""
+    bag = peers.data[charm.app if charm.unit.is_leader() else charm.unit]
+    known = drop_ended(bags.decode_issued(bag.get(bags.ISSUED, "")))
+    bag[bags.ISSUED] = bags.encode_issued((*known, *new))
+
+
 def revoke_user(bag: Bag, name: str) -> None:
     """Revoke what another unit issued to a user and has not shown here yet. Leader only."""
     known = bags.decode_object(bag, bags.REVOKING)

@@ -76,6 +76,14 @@ class Publisher:
         if writes.turn is not None:
             bags.write(bag, {bags.TURN: bags.encode_turn(writes.turn)})
 
+    def recover_issued(self, issued: str) -> None:
+        """Record the certificates of actions that were cut short: their archives are valid."""
+        relation = self._peer_relation
+        if relation is None or not issued:
+            return
+        if lost := credentials.list_unrecorded(self._charm, relation, issued):
+            credentials.record_issued(self._charm, relation, lost)
+
     def keep_issued(self, juju: JujuFacts) -> None:
         """Take over what units have handed out: their databags go with them. Leader only."""
         relation = self._peer_relation

@@ -507,6 +507,12 @@ class Workload(OptionsHere, Protocol):
             NeedsOperator: it is of the other engine.
         """
 
+    def load_issued(self) -> str:
+        """Return what `save_issued` was given last; empty for nothing."""
+
+    def save_issued(self, issued: str) -> None:
+        """Remember client certificates that Juju forgets if their action is cut short."""
+
     def pause(self, *, paused: bool) -> None:
         """Remember whether an operator wants the engine stopped."""
 

@@ -81,6 +81,8 @@ class Memory:
     relation to the only unit that still knows."""
     renews: bool = False
     """An operator wants this unit's certificates issued again."""
+    issued: str = ""
+    """Client certificates that were last issued here, as a databag holds them."""
     paused: bool = False
     force_alone: bool = False
     """The next start makes this member the only one of its cluster."""
