@@ -34,8 +34,8 @@ BLOCK_BYTES = 512
 def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
     """Write a file that only the login user (or root, where there is none) can read.
 
-    It is private before it has content, and appears under its name only when whole. One that was
-    there before is renamed by its time.
+    It is private before it has content, and appears under its name only when whole and on the disk.
+    One that was there before is renamed by its time.
     """
     owner = LOGIN_USER if host.user_exists(LOGIN_USER) else "root"
     for folder in reversed(path.parents):
@@ -46,10 +46,12 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
         write(temporary)
         temporary.chmod(0o600)
         host.change_owner(temporary, owner, owner)
+        host.sync_path(temporary)
         if path.exists():
             made = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime(path.stat().st_mtime))
             path.rename(path.with_name(f"{made}-{path.name}"))
         temporary.replace(path)
+    host.sync_path(path.parent)
 
 
 def demand_folder(target: Path) -> None:
@@ -248,6 +250,7 @@ def list_snapshots(target: Path) -> tuple[SnapshotEntry, ...]:
 def keep_snapshot(source: Path, target: Path, kept: int) -> Path:
     """Move a snapshot into a folder, and delete older ones there but for so many; return its path."""
     path = source.replace(target / source.name)
+    host.sync_path(target)
     names = (entry.path.name for entry in list_snapshots(target))
     for name in list_outdated(names, path.name, kept):
         (target / name).unlink()

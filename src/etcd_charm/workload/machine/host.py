@@ -8,6 +8,7 @@ the functions below are the typed face.
 """
 
 import contextlib
+import errno
 import grp
 import importlib
 import json
@@ -250,7 +251,20 @@ def write_file(
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
+    sync_path(path.parent)
     return True
+
+
+def sync_path(path: Path) -> None:
+    """Let the content of a file, or the names in a folder, survive a loss of power."""
+    handle = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(handle)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # some network file systems sync no folders
+            raise
+    finally:
+        os.close(handle)
 
 
 def ensure_directory(path: Path, *, mode: int, user: str = "root", group: str = "root") -> None:
