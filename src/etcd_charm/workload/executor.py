@@ -55,6 +55,7 @@ from etcd_charm.workload.archives import service as archiving
 from etcd_charm.workload.backups import restoring, schedule, snapshots, v2_keys
 from etcd_charm.workload.engines import config_files, service, sync_times
 from etcd_charm.workload.engines.etcd import EtcdEngine
+from etcd_charm.workload.engines.install import is_complete
 from etcd_charm.workload.engines.interface import (
     ArchiveReport,
     Archiving,
@@ -171,7 +172,7 @@ class LocalWorkload(Workload):
 
     def read_version(self, engine: str) -> str:
         mark = choose_engine(self._paths, engine).mark
-        return str(json.loads(mark.read_text())["version"]) if mark.is_file() else ""
+        return str(json.loads(mark.read_text())["version"]) if is_complete(mark.parent) else ""
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         wanted = replace(wanted, addresses=moves.add_former(self._memory.load(), wanted.addresses))

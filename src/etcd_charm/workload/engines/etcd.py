@@ -24,6 +24,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.engines import etcd_log
+from etcd_charm.workload.engines.install import is_complete, mark_complete
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
@@ -100,7 +101,7 @@ class EtcdEngine(Engine):
 
     def _install_attached(self, attached: Mapping[str, Path], application: str) -> Path:
         target = self._paths.etcd_versions / f"attached-{self._hash(attached)}"
-        if (target / "complete").is_file():
+        if is_complete(target):
             return target
         self._paths.etcd_versions.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=self._paths.etcd_versions) as directory:
@@ -118,7 +119,7 @@ class EtcdEngine(Engine):
             except NeedsOperator as problem:
                 remedy = _say_attach(application, *attached)
                 raise NeedsOperator(f"{problem}: {remedy}") from None
-            (fresh / "complete").write_text(json.dumps({"version": version}) + "\n")
+            mark_complete(fresh, version)
             shutil.rmtree(target, ignore_errors=True)
             fresh.chmod(0o755)
             fresh.replace(target)

@@ -26,6 +26,8 @@ KEPT_VERSIONS: Final = 2
 COMPLETE_MARK: Final = "complete"
 """Written last: a directory without it is a half-made one and is made again."""
 COMMANDS: Final = ("raftkvd", "raftkvctl")
+SYNC_TIMEOUT_S: Final = 900.0
+"""It takes along whatever else waits for that disk."""
 _DIGEST_CHARS: Final = 12
 REMEDY: Final = "attach it again, or an empty file for the engine in the charm"
 
@@ -38,7 +40,7 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
     if bundle is not None and bundle.is_file() and bundle.stat().st_size > 0:
         digest = _hash_file(bundle)
         target = paths.engines / f"bundle-{digest}"
-        if not (target / COMPLETE_MARK).is_file():
+        if not is_complete(target):
             unpacked = paths.engines / f".bundle-{digest}"
             with demand_whole("the resource raftkv", REMEDY):
                 _unpack_bundle(bundle, unpacked)
@@ -47,11 +49,23 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
     else:
         digest = _hash_names(paths.wheelhouse)
         target = paths.engines / f"charm-{digest}"
-        if not (target / COMPLETE_MARK).is_file():
+        if not is_complete(target):
             _make_environment(paths.wheelhouse, target)
     _switch(paths, target)
     version: str = json.loads((target / COMPLETE_MARK).read_text())["version"]
     return version
+
+
+def is_complete(target: Path) -> bool:
+    """Whether the directory of a version is whole. A loss of power may have left an empty mark."""
+    mark = target / COMPLETE_MARK
+    return mark.is_file() and mark.stat().st_size > 0
+
+
+def mark_complete(target: Path, version: str) -> None:
+    """Say that the directory of a version is whole, once all of it is on the disk."""
+    host.run_program(["sync", "-f", str(target)], timeout_s=SYNC_TIMEOUT_S)
+    host.write_file(target / COMPLETE_MARK, json.dumps({"version": version}) + "\n", mode=0o644)
 
 
 def _hash_file(path: Path) -> str:
@@ -104,7 +118,7 @@ def _make_environment(wheelhouse: Path, target: Path) -> None:
     _write_commands(target, packages)
     host.run_program([str(target / "bin/python"), "-m", "compileall", "-q", str(packages)])
     version = next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
-    (target / COMPLETE_MARK).write_text(json.dumps({"version": version}) + "\n")
+    mark_complete(target, version)
 
 
 def _find_interpreter() -> str:
