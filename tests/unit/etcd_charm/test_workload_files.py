@@ -336,6 +336,7 @@ def test_a_clean_end_of_the_engine_wakes_the_charm_and_a_crash_does_not(paths, a
         paths, RaftkvEngine(paths), make_wanted(authorities), Path("/srv/x"), config_files.STEADY
     )
     assert "hooks/cluster_wake" in files.wake
+    assert "AccuracySec=" in files.wake, "by default a timer may be a minute late"
     assert f"ExecStopPost=+-{paths.wake}" in files.unit_file
     crashed = {"SERVICE_RESULT": "exit-code", "PATH": "/nonexistent"}
     done = subprocess.run(["/bin/sh", "-c", files.wake], env=crashed, check=False)

@@ -164,11 +164,13 @@ def list_wake_command(unit: str, charm: Path) -> list[str]:
 
 
 def list_wake_properties() -> list[str]:
-    """Return what makes systemd repeat a wake that fails, for ten minutes.
+    """Return what makes systemd run a wake on time, and repeat one that fails for ten minutes.
 
-    An agent that restarts takes no command, and whoever waits would never hear again.
+    By default a timer may be a minute late. An agent that restarts takes no command, and whoever
+    waits would never hear again.
     """
     return [
+        "--timer-property=AccuracySec=200ms",
         "--property=Restart=on-failure",
         f"--property=RestartSec={WAKE_RETRY_S}",
         f"--property=StartLimitIntervalSec={2 * WAKE_TRIES * WAKE_RETRY_S}",
@@ -234,7 +236,6 @@ def schedule_wake(unit: str, charm: Path, after_s: int) -> None:
             "--quiet",
             f"--unit={name_wake(unit, uuid.uuid4().hex[:8])}",
             f"--on-active={max(1, after_s)}",
-            "--timer-property=AccuracySec=200ms",
             *list_wake_properties(),
             *list_wake_command(unit, charm),
         ]
