@@ -539,14 +539,11 @@ class LocalWorkload(Workload):
     def adopt_data(self, token: str, storage: Path | None) -> None:
         home = self._data.choose_home(storage)
         self._data.demand_engine(home, self._engine.name)
-        self._data.mark(home, token)
+        # Before the mark: data of ours that is not forced would wait for its former members.
+        self._memory.change(home=str(home), home_was_mount=home.is_mount(), force_alone=True)
         self._data.link(home)
-        self._memory.change(
-            home=str(home),
-            home_was_mount=home.is_mount(),
-            force_alone=True,
-            founded_token=token,
-        )
+        self._data.mark(home, token)
+        self._memory.change(founded_token=token)
 
     def renew_certificates(self) -> None:
         self._memory.change(renews=True)

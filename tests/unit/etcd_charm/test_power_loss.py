@@ -5,7 +5,7 @@ Every change of a file, and every order to the service, is a moment. What is don
 
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -173,6 +173,20 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
             assert is_restored == serves
             return
     pytest.fail("the step never ends")
+
+
+def test_adopted_data_is_forced_whenever_it_is_ours(machine):
+    storage = machine.paths.root / "storage"
+    (storage / "data").mkdir(parents=True)
+    (storage / "data/wal").write_bytes(b"log")
+    for after in range(100):
+        with suppress(PowerLoss), lose_power(after):
+            machine.workload.adopt_data("token", storage)
+        if machine.data.read_state("token", storage) is DataState.OURS:
+            assert machine.is_forced(), after
+            return
+        assert not MemoryFile(machine.paths.memory).load().founded_token, after
+    pytest.fail("the data is never adopted")
 
 
 def test_a_member_that_stops_for_a_rebuild_still_knows_how_far_it_was(machine, monkeypatch):
