@@ -22,6 +22,7 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
 )
 from etcd_charm.workload.backups.restoring import name_fresh
+from etcd_charm.workload.backups.snapshots import write_for_login_user
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile, RestoreMemory
@@ -173,6 +174,21 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
             assert is_restored == serves
             return
     pytest.fail("the step never ends")
+
+
+@pytest.mark.parametrize(("writer", "left"), [("juju-1", 0), ("juju-12", 1)])
+def test_the_next_archive_frees_the_room_of_this_machines_unfinished_one(
+    tmp_path, monkeypatch, writer, left
+):
+    monkeypatch.setattr(host, "change_owner", lambda *_: None)
+    monkeypatch.setattr("socket.gethostname", lambda: writer)
+    begun: list[Path] = []
+    with suppress(FileNotFoundError):
+        write_for_login_user(tmp_path / "first", begun.append)
+    begun[0].parent.mkdir()  # a process that is killed deletes nothing
+    monkeypatch.setattr("socket.gethostname", lambda: "juju-1")
+    write_for_login_user(tmp_path / "second", Path.touch)
+    assert len(list(tmp_path.glob(".archive-*"))) == left
 
 
 def test_adopted_data_is_forced_whenever_it_is_ours(machine):

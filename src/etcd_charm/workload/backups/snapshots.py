@@ -9,6 +9,7 @@ fails half-way.
 import hashlib
 import json
 import shutil
+import socket
 import tarfile
 import tempfile
 import time
@@ -41,7 +42,10 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
     for folder in reversed(path.parents):
         if not folder.is_dir():
             host.ensure_directory(folder, mode=0o700, user=owner, group=owner)
-    with tempfile.TemporaryDirectory(dir=path.parent, prefix=".archive-") as directory:
+    prefix = f".archive-{socket.gethostname()}+"  # other machines may be writing to this folder
+    for leftover in path.parent.glob(f"{prefix}*"):  # of an action that was cut short
+        shutil.rmtree(leftover, ignore_errors=True)
+    with tempfile.TemporaryDirectory(dir=path.parent, prefix=prefix) as directory:
         temporary = Path(directory) / path.name
         write(temporary)
         temporary.chmod(0o600)
