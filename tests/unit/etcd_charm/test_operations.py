@@ -110,7 +110,7 @@ def test_a_unit_whose_disk_fails_does_not_pause_after_it_said_no(bench, monkeypa
     assert not b.engine.is_paused
 
 
-def cut_short(*_):
+def cut_short(*_, **__):
     raise KeyboardInterrupt
 
 
@@ -147,13 +147,16 @@ def test_a_member_runs_again_if_its_pause_cannot_be_remembered(bench, monkeypatc
     assert b.engine.is_running
 
 
-def test_a_hook_follows_a_resume_that_was_cut_short(bench, monkeypatch):
+@pytest.mark.parametrize(
+    ("action", "first"), [("resume", "pause"), ("rotate-certificates", "renew_certificates")]
+)
+def test_a_hook_follows_an_action_that_was_cut_short(bench, monkeypatch, action, first):
     b, state = with_three(bench)
     run_action(b, "pause", state)
     b.engine.wakes.clear()
-    monkeypatch.setattr(b.engine, "prepare", cut_short)
+    monkeypatch.setattr(b.engine, first, cut_short)
     with pytest.raises(KeyboardInterrupt):
-        run_action(b, "resume", state)
+        run_action(b, action, state)
     assert b.engine.wakes
 
 

@@ -49,6 +49,10 @@ FOUNDING = frozenset({"adopt-data", "bootstrap-again", "rebuild-cluster", "resto
 Units of an earlier charm do nothing beside a wrong option. They would follow when it is corrected,
 hours later, and what was written meanwhile would be lost.
 """
+FOLLOWED = frozenset(
+    {"adopt-data", "resume", "revoke-client-certificate", "rotate-ca", "rotate-certificates"}
+)
+"""They change this machine in several steps. A hook follows, in case they are cut short."""
 
 
 class Actions:
@@ -86,6 +90,8 @@ class Actions:
             return
         try:
             self._demand_options(name, event)
+            if name in FOLLOWED:
+                self.context.reconciler.wake(f"after the action {name}")
             self._list_work()[name](event)
         except (ActionRefused, Retry, NeedsOperator) as problem:
             event.fail(str(problem))

@@ -209,7 +209,6 @@ class MemberActions:
         return "another member stopped at the same moment, and without both there is no quorum"
 
     def _resume(self, event: ops.ActionEvent) -> None:
-        self.context.reconciler.wake("resuming")  # for an action that is cut short
         self.context.workload.pause(paused=False)
         self.context.carry_out()
         event.set_results({"output": self.context.reconciler.describe().message})
