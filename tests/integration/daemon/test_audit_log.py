@@ -27,6 +27,7 @@ from raftkv.api.audit.lines import dropped_line
 from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_disk_full import fill
+from tests.integration.daemon.test_interrupted_commands import inherited
 from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
@@ -332,7 +333,8 @@ def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
     cluster = Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",))
     cluster.make_members(["m0"])
     member = cluster.members[0]
-    member.start()
+    with inherited():
+        member.start()
     try:
         assert member.process is not None
         files = Path(f"/proc/{member.process.pid}/fd")
@@ -401,7 +403,8 @@ def test_sighup_waits_for_the_settings(has_log: bool, tmp_path: Path) -> None:
     flags = member.arguments[member.arguments.index("--name") : -1]
     settings = {name[2:]: value for name, value in zip(flags[::2], flags[1::2], strict=True)}
     member.arguments[member.arguments.index("--name") :] = [f"--config-file={file}"]
-    member.start()
+    with inherited():
+        member.start()
     try:
         assert member.process is not None
         with file.open("w") as pipe:
