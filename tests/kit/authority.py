@@ -91,14 +91,16 @@ class Authority:
         )
         return self._write(f"{self._title}-{common_name}.crt", certificate), key_path
 
-    def revoke(self, *serials: int, overdue: bool = False) -> bytes:
-        """The list of everything revoked so far, as PEM."""
+    def revoke(
+        self, *serials: int, overdue: bool = False, issuer: x509.Name | None = None
+    ) -> bytes:
+        """The list of everything revoked so far, as PEM; ``issuer``: how it writes this one's name."""
         for serial in serials:
             builder = x509.RevokedCertificateBuilder().serial_number(serial)
             self._revoked.append(builder.revocation_date(NOW - HOUR).build())
         crl = (
             x509.CertificateRevocationListBuilder()
-            .issuer_name(name(self._title))
+            .issuer_name(issuer or name(self._title))
             .last_update(NOW - DAY)
             .next_update(NOW - HOUR if overdue else NOW + DAY)
         )

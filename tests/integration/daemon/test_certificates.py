@@ -13,7 +13,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 from cryptography.hazmat.primitives import serialization
+from cryptography.x509.name import _ASN1Type
+from cryptography.x509.oid import NameOID
 
 from etcd_charm.workload.certificates import KeyPair, issue_leaf
 from kvclient import Client, ClientTLS, KvClientError
@@ -200,6 +203,29 @@ def test_a_revoked_certificate_is_refused_and_disconnected(server: Server) -> No
     assert server.is_served(namesake), "another authority may use the same serial number"
     assert f"serial {SERIAL:x} of 'somebody' is revoked" in server.log()
     assert "was due on" in server.log()
+
+
+@pytest.mark.parametrize("title", ["clients", "Clients "])
+def test_a_list_counts_however_it_writes_its_issuer(server: Server, title: str) -> None:
+    """Go's ``CreateCRL`` writes printable strings where OpenSSL has written UTF-8."""
+    written = x509.NameAttribute(NameOID.COMMON_NAME, title, _ASN1Type.PrintableString)
+    server.crl.write_bytes(server.clients.revoke(SERIAL, issuer=x509.Name([written])))
+    wait_for(lambda: not server.is_served(server.somebody), WAIT_S, "the revocation")
+    assert server.is_served(server.clients.issue("innocent"))
+
+
+def test_a_revoked_authority_takes_its_certificates_along(server: Server) -> None:
+    below = Authority(server.directory, "below", signed_by=server.clients)
+    certificate, key = below.issue("guest")
+    certificate.write_bytes(certificate.read_bytes() + below.path.read_bytes())
+    serial = x509.load_pem_x509_certificate(below.path.read_bytes()).serial_number
+    with contextlib.closing(server.connect((certificate, key))) as standing:
+        assert ask(standing) == 200
+        server.crl.write_bytes(server.clients.revoke(serial))
+        wait_for(lambda: not server.is_served((certificate, key)), WAIT_S, "the revocation")
+        with pytest.raises((OSError, http.client.HTTPException)):
+            ask(standing)
+    assert server.is_served(server.somebody)
 
 
 def test_a_damaged_list_leaves_the_former_one_in_use(server: Server) -> None:

@@ -4,7 +4,6 @@ import dataclasses
 import datetime as dt
 import itertools
 import json
-import ssl
 from types import SimpleNamespace
 
 import ops
@@ -230,8 +229,10 @@ def test_certificates_of_a_former_authority_are_revoked_as_well(paths, authoriti
     keys = KeyFiles(paths)
     keys.write(make_wanted(rotated, revoked=(read_serial(leaf),)), NOW)
     revocation = load(str(paths.revoked), "")
-    assert "is revoked" in revocation.refusal(ssl.PEM_cert_to_DER_cert(leaf), "alice")
-    assert revocation.refusal(ssl.PEM_cert_to_DER_cert(other), "alice") == ""
+    revoked, kept = (x509.load_pem_x509_certificate(one.encode()) for one in (leaf, other))
+    issuer = str(revoked.issuer.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[0].value)
+    assert revocation.is_revoked(issuer, revoked.serial_number)
+    assert not revocation.is_revoked(issuer, kept.serial_number)
     before = paths.revoked.stat()
     keys.write(make_wanted(rotated, revoked=(read_serial(leaf),)), NOW)
     assert paths.revoked.stat() == before

@@ -9,14 +9,19 @@ from __future__ import annotations
 import ipaddress
 import ssl
 from collections.abc import Collection, Mapping
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
+
+ROOT: Final = "root"
 
 
 class CertificateCheck(Protocol):
-    """What needs the certificate itself (``server.revocation``)."""
+    """What needs further files (``revocation``)."""
 
-    def refusal(self, certificate: bytes, common_name: str) -> str:
-        """Why this certificate (DER) is refused; empty when it is not."""
+    def is_revoked(self, issuer: str, serial: int) -> bool:
+        """Whether the authority of this common name has revoked a certificate."""
+
+    def may_be_root(self, certificate: bytes) -> bool:
+        """Whether this certificate (DER) may name the user ``root``."""
 
 
 class Guard:
@@ -52,9 +57,21 @@ class Guard:
             return f"client certificate authentication failed: CN {name!r} is not allowed"
         if self._hosts and not _is_valid_for(certificate, self._hosts):
             return f"client certificate is not valid for {' or '.join(self._hosts)}"
-        if self._check is not None:
-            return self._check.refusal(tls.getpeercert(binary_form=True) or b"", name)
+        if self._check is None:
+            return ""
+        for shown in (certificate, *_list_authorities(tls)):
+            serial = int(shown["serialNumber"], 16)
+            if self._check.is_revoked(common_name_of(shown, "issuer"), serial):
+                return f"certificate serial {serial:x} of {common_name_of(shown)!r} is revoked"
+        if name == ROOT and not self._check.may_be_root(tls.getpeercert(binary_form=True) or b""):
+            return f"CN {ROOT!r} is reserved to another authority"
         return ""
+
+
+def _list_authorities(tls: Any) -> list[dict[str, Any]]:
+    """The certificates that a caller has sent behind its own: etcd looks for all in the list."""
+    chain = tls._sslobj.get_unverified_chain()  # noqa: SLF001 - public only from Python 3.13 on
+    return [certificate.get_info() for certificate in (chain or ())[1:]]
 
 
 def outlives_authority(tls: ssl.SSLObject | None, authorities: Collection[str]) -> bool:
@@ -71,12 +88,12 @@ def outlives_authority(tls: ssl.SSLObject | None, authorities: Collection[str]) 
     return not revocation.is_vouched_for(certificate, authorities)
 
 
-def common_name_of(certificate: Mapping[str, Any]) -> str:
-    """Common name of a certificate as ``ssl`` presents it; empty when it has none.
+def common_name_of(certificate: Mapping[str, Any], whose: str = "subject") -> str:
+    """Common name in a certificate as ``ssl`` presents it; empty when it has none.
 
     Of several the last one counts, as in Go: who a certificate names must not depend on the engine.
     """
-    parts = (part for rdn in certificate.get("subject", ()) for part in rdn)
+    parts = (part for rdn in certificate.get(whose, ()) for part in rdn)
     names = [str(value) for key, value in parts if key == "commonName"]
     return names[-1] if names else ""
 

@@ -1,8 +1,9 @@
 """Certificate revocation lists, and who may be called ``root``.
 
-etcd compares serial numbers alone; here the issuer counts too, so that two authorities may use the
-same number. An overdue list still revokes what it names (it is reported): to refuse everybody
-would turn a forgotten renewal into an outage.
+etcd compares serial numbers alone; here the issuer's common name counts too, so that two authorities
+may use the same number. No more of its name does: Go's ``CreateCRL`` writes it with other types of
+strings, in another order, and without some parts. An overdue list still revokes what it names (it is
+reported): to refuse everybody would turn a forgotten renewal into an outage.
 """
 
 from __future__ import annotations
@@ -15,10 +16,10 @@ from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.x509.oid import NameOID
 
 from raftkv.server.trust.tls_files import describe_text
 
-ROOT: Final = "root"
 _BEGIN: Final = b"-----BEGIN X509 CRL-----"
 _LOG: Final = logging.getLogger("raftkv.tls")
 
@@ -27,22 +28,26 @@ class Revocation:
     """Revoked certificates by issuer and serial number, and the authority of ``root``."""
 
     def __init__(
-        self, revoked: frozenset[tuple[bytes, int]], root_authorities: list[x509.Certificate]
+        self, revoked: frozenset[tuple[str, int]], root_authorities: list[x509.Certificate]
     ) -> None:
         self._revoked = revoked
         self._root_authorities = root_authorities
 
-    def refusal(self, certificate: bytes, common_name: str) -> str:
-        """Why this certificate (DER) is refused; empty when it is not."""
-        parsed = x509.load_der_x509_certificate(certificate)
-        if (parsed.issuer.public_bytes(), parsed.serial_number) in self._revoked:
-            return f"certificate serial {parsed.serial_number:x} of {common_name!r} is revoked"
-        if self._root_authorities and common_name == ROOT and not self._may_be_root(parsed):
-            return f"CN {ROOT!r} is reserved to another authority"
-        return ""
+    def is_revoked(self, issuer: str, serial: int) -> bool:
+        """See ``guard.CertificateCheck``."""
+        return (_fold(issuer), serial) in self._revoked
 
-    def _may_be_root(self, certificate: x509.Certificate) -> bool:
-        return _is_issued_by_any(certificate, self._root_authorities)
+    def may_be_root(self, certificate: bytes) -> bool:
+        """See ``guard.CertificateCheck``."""
+        authorities = self._root_authorities
+        return not authorities or _is_issued_by_any(
+            x509.load_der_x509_certificate(certificate), authorities
+        )
+
+
+def _fold(name: str) -> str:
+    """One spelling for names that differ only in case or spaces (RFC 5280, 7.1)."""
+    return " ".join(name.casefold().split())
 
 
 def is_vouched_for(certificate: bytes, authorities: Iterable[str]) -> bool:
@@ -70,10 +75,11 @@ def load(crl_file: str, root_ca_file: str) -> Revocation:
     Raises:
         ValueError: a file is not what it should be; names it.
     """
-    revoked: set[tuple[bytes, int]] = set()
+    revoked: set[tuple[str, int]] = set()
     if crl_file:
         for crl in _read_lists(crl_file):
-            issuer = crl.issuer.public_bytes()
+            names = crl.issuer.get_attributes_for_oid(NameOID.COMMON_NAME)
+            issuer = _fold(str(names[-1].value)) if names else ""
             revoked.update((issuer, entry.serial_number) for entry in crl)
             _report_overdue(crl_file, crl)
     authorities: list[x509.Certificate] = []
