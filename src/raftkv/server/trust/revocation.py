@@ -8,6 +8,7 @@ reported): to refuse everybody would turn a forgotten renewal into an outage.
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import logging
 from collections.abc import Iterable
@@ -15,12 +16,13 @@ from pathlib import Path
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
 from raftkv.server.trust.tls_files import describe_text
 
 _BEGIN: Final = b"-----BEGIN X509 CRL-----"
+_UNREADABLE: Final = (ValueError, x509.InvalidVersion)
 _LOG: Final = logging.getLogger("raftkv.tls")
 
 
@@ -51,9 +53,18 @@ def _fold(name: str) -> str:
 
 
 def is_vouched_for(certificate: bytes, authorities: Iterable[str]) -> bool:
-    """Whether one of these (PEM) has signed a certificate (DER) itself, or is that certificate."""
-    known = [x509.load_pem_x509_certificate(text.encode()) for text in authorities]
-    caller = x509.load_der_x509_certificate(certificate)
+    """Whether one of these (PEM) has signed a certificate (DER) itself, or is that certificate.
+
+    OpenSSL takes certificates that cannot be read here: their callers have to connect again.
+    """
+    known = []
+    for text in authorities:
+        with contextlib.suppress(*_UNREADABLE):
+            known.append(x509.load_pem_x509_certificate(text.encode()))
+    try:
+        caller = x509.load_der_x509_certificate(certificate)
+    except _UNREADABLE:
+        return False
     return caller in known or _is_issued_by_any(caller, known)
 
 
@@ -63,7 +74,7 @@ def _is_issued_by_any(
     for authority in authorities:
         try:
             certificate.verify_directly_issued_by(authority)
-        except (ValueError, TypeError, InvalidSignature):
+        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             continue
         return True
     return False
