@@ -65,6 +65,10 @@ class Line:
         self._session.send_head(stream_id, GATEWAY_TIMEOUT)
         self._session.end(stream_id)
 
+    def end_with(self, stream_id: int, *headers: tuple[bytes, bytes]) -> None:
+        """With these headers and nothing else."""
+        self._session.end(stream_id, encode_headers(headers))
+
     def fail(self, stream_id: int, code: Code, text: str) -> None:
         """As a member that answers with an error."""
         self._session.send_head(stream_id, grpc.trailers_only(code, text))

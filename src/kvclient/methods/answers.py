@@ -19,6 +19,7 @@ _LEARNER: Final = "etcdserver: rpc not supported for learner"
 """Of etcd, from 3.6 on with a code that says that another endpoint would do no better."""
 _STOPPED: Final = "raft: stopped"
 """What etcd says, without a code for it either, when its member was removed during a call."""
+_NO_STATUS: Final = "the answer ended without a status"
 ENDED_BY_ANSWER: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 """A call whose request may go on. Once it ends, etcd's gRPC proxy cancels the call: so it ends after the
 answer, and what becomes of the call then does not matter."""
@@ -64,7 +65,11 @@ def _is_grpc(stream: ClientStream) -> bool:
 
 def _refuse_foreign(stream: ClientStream, endpoint: str) -> NoReturn:
     http = stream.headers.get(b":status", b"?").decode("latin-1")
-    if http.startswith("5"):  # a proxy may have passed the request on before it gave up
+    if http == "200" and b"content-type" not in stream.headers:  # etcd 3.4 stops, behind TLS
+        raise Unavailable(_NO_STATUS, endpoint, is_ambiguous=True)
+    if (
+        http.startswith("5") or http == "408"
+    ):  # a proxy may have passed the request on before it gave up
         raise Unavailable(
             f"HTTP status {http}: what stands before the member cannot reach it",
             endpoint,
@@ -74,6 +79,7 @@ def _refuse_foreign(stream: ClientStream, endpoint: str) -> NoReturn:
         f"not the client port of a member (HTTP status {http}): clients use 2379, "
         "members 2380 among themselves",
         endpoint,
+        is_ambiguous=not http.startswith(("3", "4")),
         is_permanent=http in ("404", "405", "415"),
     )
 
@@ -95,7 +101,7 @@ def check_status(stream: ClientStream, endpoint: str) -> None:
     status = stream.headers.get(b"grpc-status")
     if status is None or not status.isdigit():
         if _is_grpc(stream):
-            raise Unavailable("the answer ended without a status", endpoint, is_ambiguous=True)
+            raise Unavailable(_NO_STATUS, endpoint, is_ambiguous=True)
         _refuse_foreign(stream, endpoint)
     code = int(status)
     if code == 0:

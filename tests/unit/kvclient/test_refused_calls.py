@@ -106,6 +106,27 @@ def test_a_write_that_may_have_been_done_is_not_sent_again(put: Put, way: str) -
 
 
 @either
+@pytest.mark.parametrize(
+    "headers",
+    [
+        ((b":status", b"200"),),  # as etcd 3.4 ends calls over TLS when it stops
+        ((b":status", b"200"), (b"content-type", b"text/plain")),
+        ((b":status", b"408"),),
+    ],
+)
+def test_an_answer_that_is_no_refusal_lets_no_write_be_sent_again(
+    put: Put, headers: tuple[tuple[bytes, bytes], ...]
+) -> None:
+    with (
+        StrictServer(lambda line, stream_id: line.end_with(stream_id, *headers)) as server,
+        pytest.raises(Unavailable) as caught,
+    ):
+        put(server.url)
+    assert caught.value.is_ambiguous
+    assert len(server.calls) == 1
+
+
+@either
 def test_who_always_refuses_is_asked_at_a_measured_pace_until_the_time_is_over(put: Put) -> None:
     def behave(line: Line, stream_id: int) -> None:
         line.reset(stream_id, f.REFUSED_STREAM)
