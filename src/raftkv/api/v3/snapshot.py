@@ -34,6 +34,7 @@ class _Transfer:
         self._caller = caller
         self._name = identify(host, caller).name if host.machine.auth.enabled else ""
         """Kept, because a token may expire while the file is written."""
+        self._auth_revision = host.machine.auth.revision
         self._is_waiting = True
 
     def begin(self) -> None:
@@ -64,10 +65,16 @@ class _Transfer:
             self._stream.finish(PERMISSION_DENIED.copy())
 
     def _is_allowed(self) -> bool:
-        """The file has what was applied since the call began: its caller may be root no more."""
+        """The file has what was applied since the call began: its caller may be root no more.
+
+        Or its login has ended with its password.
+        """
         auth = self._host.machine.auth
         if not auth.enabled:
             return True
+        user = auth.users.get(self._name)
+        if self._caller.token and user and user.credential_revision > self._auth_revision:
+            return False
         try:
             return auth.has_role(self._name or identify(self._host, self._caller).name, ROOT)
         except ApiError:

@@ -130,3 +130,14 @@ def test_a_snapshot_is_for_who_is_root_when_it_is_written(was_on: bool, caller: 
     assert stream.error == (None if caller == ROOT else PERMISSION_DENIED)
     assert bool(stream.sent) == (caller == ROOT)
     assert file.close.called
+
+
+@pytest.mark.parametrize("changed", ["root", "u"])
+def test_a_snapshot_is_not_for_a_login_with_a_former_password(changed: str) -> None:
+    member, stream = laggard(), Stream()
+    member.catch_up()
+    member.machine.tokens.assign("token", "root")
+    snapshot(cast(Any, member), stream, Caller("token"))
+    change(member, AuthOp.USER_CHANGE_PASSWORD, ma.AuthUserChangePasswordRequest(changed))
+    member.give(Mock(size_bytes=0, next_chunk=lambda: None))
+    assert (stream.error == PERMISSION_DENIED) == (changed == "root")
