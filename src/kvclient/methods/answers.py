@@ -67,9 +67,8 @@ def _refuse_foreign(stream: ClientStream, endpoint: str) -> NoReturn:
     http = stream.headers.get(b":status", b"?").decode("latin-1")
     if http == "200" and b"content-type" not in stream.headers:  # etcd 3.4 stops, behind TLS
         raise Unavailable(_NO_STATUS, endpoint, is_ambiguous=True)
-    if (
-        http.startswith("5") or http == "408"
-    ):  # a proxy may have passed the request on before it gave up
+    # A proxy may have passed the request on before it gave up.
+    if http.startswith("5") or http == "408":
         raise Unavailable(
             f"HTTP status {http}: what stands before the member cannot reach it",
             endpoint,
