@@ -14,6 +14,8 @@ from localjuju.errors import JujuError
 
 ROOT = Path("/sys/fs/cgroup")
 LEAVES = ("launcher", "box")
+FREEZE_S = 20.0
+"""After that a freeze goes on without anybody waiting for it."""
 
 
 def hierarchies() -> list[Path]:
@@ -76,16 +78,27 @@ def set_frozen(tag: str, machine: str, *, frozen: bool) -> None:
         group = hierarchy / f"ljj{tag}" / machine / "box"
         if (group / "freezer.state").exists():
             (group / "freezer.state").write_text("FROZEN" if frozen else "THAWED")
+            if frozen:
+                _wait_frozen(group / "freezer.state", "FROZEN")
             return
     for hierarchy in hierarchies():
         group = hierarchy / f"ljj{tag}" / machine / "box"
         if (group / "cgroup.freeze").exists():
             (group / "cgroup.freeze").write_text("1" if frozen else "0")
+            if frozen:
+                _wait_frozen(group / "cgroup.events", "frozen 1")
             return
     if frozen:
         raise JujuError(
             "no control group here can be frozen: there is neither freezer nor version 2"
         )
+
+
+def _wait_frozen(state: Path, text: str) -> None:
+    """The kernel freezes a process only when that has ended what it does with a disk."""
+    deadline = time.monotonic() + FREEZE_S
+    while text not in state.read_text() and time.monotonic() < deadline:
+        time.sleep(0.01)
 
 
 def remove(tag: str, machine: str = "") -> None:
