@@ -135,8 +135,9 @@ def test_watches_are_typed_and_progress_is_asked_for(
         one.shows(f"progress notify: {first}")
         one.type(f"watch --prefix typed/b --rev={first} -- echo seen")
         client.put(b"typed/bb", b"2")
+        one.shows("typed/bb", "2", "seen")  # first: a command may write into another watch's line
         client.put(b"typed/a", b"3")
-        one.shows("typed/bb", "2", "seen", "3")
+        one.shows("3")
     assert one.process.stdin is not None
     one.process.stdin.close()
     assert one.process.wait(10) == 3
