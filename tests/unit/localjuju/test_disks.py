@@ -63,6 +63,7 @@ def test_freezing_needs_a_group_that_can(box: Path) -> None:
         cgroups.set_frozen("t", "m", frozen=True)
     cgroups.set_frozen("t", "m", frozen=False)
     (box / "cgroup.freeze").touch()
+    (box / "cgroup.events").write_text("populated 1\nfrozen 1\n")
     cgroups.set_frozen("t", "m", frozen=True)
     assert (box / "cgroup.freeze").read_text() == "1"
     (box / "freezer.state").touch()
