@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import ssl
 from typing import Any, Final, NoReturn
 from urllib.parse import quote, urlencode
 
 from kvclient import Unavailable
 from kvclient.connections.http_pages import HttpConnection
+from kvclient.tls import is_permanent_tls_problem
 from raftkvctl.options import Options
 from raftkvctl.v2.errors import V2CommandError
 
@@ -45,7 +47,7 @@ def request(
     """(HTTP status, parsed body) from the first endpoint that answers.
 
     Raises:
-        V2CommandError: no member answers.
+        V2CommandError: no member answers, or a write was sent and its answer is lost.
     """
     problem = ""
     for endpoint in map(options.url_of, options.endpoints):
@@ -72,8 +74,8 @@ def request_one(
     """Ask one endpoint.
 
     Raises:
-        OSError, http.client.HTTPException: it does not answer.
-        V2CommandError: it answers with something else.
+        OSError, http.client.HTTPException: it does not answer, and has changed nothing.
+        V2CommandError: it answers with something else, or may have carried a write out.
     """
     limit_s = options.timeout_s if timeout_s is None else timeout_s
     connection = HttpConnection(endpoint, options.tls.context, limit_s or None)
@@ -81,7 +83,10 @@ def request_one(
     if options.username:
         pair = f"{options.username}:{options.password}".encode()
         headers["Authorization"] = "Basic " + base64.b64encode(pair).decode()
+    may_have_written = False
     try:
+        connection.connect()
+        may_have_written = method != "GET"
         connection.request(method, path, body or None, headers)
         answer = connection.getresponse()
         data = answer.read()
@@ -91,6 +96,12 @@ def request_one(
         if answer.headers.get("X-Etcd-Index"):
             found[INDEX] = int(answer.headers["X-Etcd-Index"])
         return answer.status, found
+    except (OSError, http.client.HTTPException) as error:
+        is_refused = isinstance(error, ssl.SSLError) and is_permanent_tls_problem(error)
+        if is_refused or not may_have_written:
+            raise
+        text = f"{endpoint}: {error}; the change may have been made: look before you repeat it"
+        raise V2CommandError(text, 1) from None
     except ValueError:
         raise V2CommandError(f"{endpoint} does not serve the v2 API (--enable-v2)", 1) from None
     finally:
