@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from typing import Final, cast
 
 from raftkv.proxy.directory import Directory
@@ -111,6 +112,22 @@ class Incoming(Splice):
         super().connection_lost(exc)
 
 
+class Outgoing(Splice):
+    """A connection to an endpoint. It is joined at once: the endpoint may speak first, or hang up."""
+
+    def __init__(self, incoming: Incoming) -> None:
+        super().__init__()
+        self._incoming = incoming
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Join the client, unless it has left."""
+        super().connection_made(transport)
+        if self._incoming.transport is None or self._incoming.transport.is_closing():
+            transport.close()
+        else:
+            self._incoming.join(self)
+
+
 class Gateway:
     """Connects clients to endpoints, one after the other in turn."""
 
@@ -133,28 +150,18 @@ class Gateway:
         for position in range(len(endpoints)):
             endpoint = endpoints[(self._turn + position) % len(endpoints)]
             host, _, port = endpoint.rpartition(":")
-            outgoing = Splice()
+            make = partial(Outgoing, incoming)
             try:
                 await asyncio.wait_for(
-                    self._loop.create_connection(lambda: outgoing, host.strip("[]"), int(port)),  # noqa: B023 - awaited at once
-                    DIAL_TIMEOUT_S,
+                    self._loop.create_connection(make, host.strip("[]"), int(port)), DIAL_TIMEOUT_S
                 )
             except (OSError, asyncio.TimeoutError) as error:
                 _LOG.warning("cannot reach %s: %s", endpoint, str(error) or "no answer")
                 self._directory.note_failure(endpoint, self._loop.time())
-                continue
-            self._join(incoming, outgoing)
-            return
+            else:
+                return
         if incoming.transport is not None:
             incoming.transport.abort()
-
-    @staticmethod
-    def _join(incoming: Incoming, outgoing: Splice) -> None:
-        if incoming.transport is None:
-            if outgoing.transport is not None:
-                outgoing.transport.abort()
-            return
-        incoming.join(outgoing)
 
     def close(self) -> None:
         """End all connections."""
