@@ -236,6 +236,11 @@ class AsyncConnection(asyncio.Protocol):
         """Close it without waiting for that."""
         self._break(Unavailable("closed", self.endpoint, is_ambiguous=True))
 
+    def _close_transport(self) -> None:
+        """Close it unless the server has begun to: asyncio cannot abort TLS that was closed twice."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.close()
+
     def _abort(self) -> None:
         """Drop what nobody takes any more; it would keep the socket open for minutes."""
         if self._transport is not None:
@@ -450,7 +455,7 @@ class AsyncConnection(asyncio.Protocol):
         self._next_look = self._loop.call_later(PING_AFTER_S, self._look_for_silence)
         forks.own(self)
         if self._problem is not None:  # nobody waits for it any more
-            self._transport.close()
+            self._close_transport()
         self._flush()
 
     def data_received(self, data: bytes) -> None:
@@ -519,8 +524,7 @@ class AsyncConnection(asyncio.Protocol):
         if self._problem is None:
             self._problem = problem
             self._is_greeted.set()
-            if self._transport is not None:
-                self._transport.close()
+            self._close_transport()
             if self._next_look is not None:
                 self._next_look.cancel()
         self._wake_all()

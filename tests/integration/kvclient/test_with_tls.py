@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Iterator
 
 import pytest
 
 from etcdwire import messages as m
 from kvclient import AsyncClient, ClientTLS, Unavailable
+from kvclient.connections.aio_connection import AsyncConnection
 from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.authority import Authority
 from tests.kit.client_link import ClientLink
@@ -61,3 +63,36 @@ def test_a_connection_that_fell_silent_and_then_broke_leaves_a_write_in_doubt(
 
     with ClientLink(cluster.members[0].secure_url) as link:
         asyncio.run(write(link))
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_a_connection_can_be_dropped_while_its_server_closes_it(
+    authority: Authority, turns: int
+) -> None:
+    """As when a call's time is over just then. The loop takes several turns to end TLS."""
+    served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    served.load_cert_chain(*authority.issue("curt"))
+    served.set_alpn_protocols(["h2"])
+    transports = []
+
+    class Greeter(asyncio.Protocol):
+        def connection_made(self, transport) -> None:
+            transports.append(transport)
+            transport.write(b"\0\0\0\x04\0\0\0\0\0")  # empty settings
+
+    async def drop() -> None:
+        loop = asyncio.get_running_loop()
+        async with await loop.create_server(Greeter, "127.0.0.1", 0, ssl=served) as server:
+            url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            context = ClientTLS(insecure_skip_verify=True).context()
+            connection = await AsyncConnection.dial(url, context, PATIENT_S)
+            transports[0].close()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            connection.end()
+            connection._abort()
+            transports[0].abort()
+            await connection.close()
+            assert not connection.is_usable
+
+    asyncio.run(drop())
