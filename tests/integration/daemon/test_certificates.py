@@ -163,6 +163,31 @@ def test_authorities_come_and_go_without_a_restart(server: Server) -> None:
     assert "the authority of its certificate is trusted no more" in server.log()
 
 
+def test_a_handshake_under_way_does_not_outlive_its_authority(server: Server) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(*server.somebody)
+    heard, said = ssl.MemoryBIO(), ssl.MemoryBIO()
+    tls = context.wrap_bio(heard, said)
+    port = int(server.process.client_url.rpartition(":")[2])
+    with socket.create_connection(("127.0.0.1", port), WAIT_S) as slow:
+        while not tls.version():  # in TLS 1.3 the client has the last word, and keeps it here
+            try:
+                tls.do_handshake()
+            except ssl.SSLWantReadError:
+                slow.sendall(said.read())
+                heard.write(slow.recv(1 << 16))
+        shutil.copy(server.others.path, server.trusted)
+        wait_for(lambda: not server.is_served(server.somebody), WAIT_S, "the authority to go")
+        tls.write(b"GET /version HTTP/1.0\r\n\r\n")
+        with contextlib.suppress(ConnectionError):
+            slow.sendall(said.read())
+            while piece := slow.recv(1 << 16):
+                heard.write(piece)
+    with contextlib.suppress(ssl.SSLError):
+        assert tls.read() == b""
+
+
 def test_a_certificate_is_trusted_for_itself_and_not_for_who_signed_it(server: Server) -> None:
     """As the charm does for applications that bring their own; one is called like its signer."""
     guests = [server.others.issue("guest"), Authority(server.directory, "twin").issue("twin")]

@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -22,6 +23,7 @@ from kvclient import Client, ClientTLS, KeptLease, Lock, RequestError, Unavailab
 from raftkv.api.versions import API_VERSION
 from raftkv.proxy.namespace import SHOW_ALL_KEYS
 from tests.conformance.api import runner
+from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.tls_cluster import TlsCluster
 from tests.kit.waiting import wait_for
@@ -249,6 +251,33 @@ def read(url: str) -> str:
     with urllib.request.urlopen(url, timeout=5) as answer:
         text: str = answer.read().decode()
         return text
+
+
+def test_a_revoked_certificate_is_refused_at_both_ports(cluster: Cluster, tmp_path: Path) -> None:
+    authority, revoked = Authority(tmp_path, "clients"), tmp_path / "revoked.pem"
+    revoked.write_bytes(authority.revoke())
+    cert, key = authority.issue("proxy")
+    context = ssl.create_default_context(cafile=authority.path)
+    context.check_hostname = False
+    context.load_cert_chain(*authority.issue("somebody", 7))
+    pages = f"https://127.0.0.1:{free_ports(1)[0]}"
+
+    def is_served(url: str) -> bool:
+        try:
+            urllib.request.urlopen(f"{url}/proxy/metrics", timeout=30, context=context).close()
+        except OSError:
+            return False
+        return True
+
+    flags = (
+        f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.path}",
+        f"--client-crl-file={revoked}", f"--metrics-addr={pages}",
+    )  # fmt: skip
+    with Proxy(tmp_path, ",".join(cluster.endpoints), *flags, scheme="https") as proxy:
+        wait_for(lambda: is_served(proxy.url) and is_served(pages), 60, "the proxy")
+        revoked.write_bytes(authority.revoke(7))
+        wait_for(lambda: not is_served(proxy.url), 60, "the new list")
+        assert not is_served(pages)
 
 
 def test_both_sides_with_tls(tmp_path: Path) -> None:

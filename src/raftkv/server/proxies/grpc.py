@@ -159,7 +159,7 @@ class _Proxy:
         self.directory = Directory(FAILURE_WAIT_S, random.Random())  # noqa: S311 - only an order
         self.directory.replace(options.endpoints)
         self._listeners: list[Listener] = []
-        self._group: Connections | None = None
+        self._groups: tuple[Connections, ...] = ()
         self._upstream: Upstream | None = None
 
     def use(self, contexts: _Contexts) -> None:
@@ -167,8 +167,8 @@ class _Proxy:
         self.contexts = contexts
         if self._upstream is not None:
             self._upstream.use_context(contexts.plain)
-        if self._group is not None:
-            self._group.use_guard(contexts.guard)
+        for group in self._groups:
+            group.use_guard(contexts.guard)
         for listener in self._listeners:
             listener.use(contexts.listen)
 
@@ -208,8 +208,9 @@ class _Proxy:
         def make_page(connection: Connection, is_http2: bool) -> Codec:  # noqa: ARG001, FBT001
             return Http1Codec(connection, limits, pages)
 
-        self._group = group = Connections(loop, make, self.contexts.guard, self.options.policy)
+        group = Connections(loop, make, self.contexts.guard, self.options.policy)
         watching = Connections(loop, make_page, self.contexts.guard, self.options.policy)
+        self._groups = (group, watching)
         self._listeners = [
             Listener(one, partial(Connection, watching if one.plane == "metrics" else group))
             for one in bound

@@ -161,6 +161,8 @@ class Connection(asyncio.Protocol):
 
     def __init__(self, group: Connections) -> None:
         self._group = group
+        self._first_authorities = group.guard.authorities
+        """Those of the time when the handshake began: a caller may take seconds to end it."""
         self._transport: asyncio.Transport | None = None
         self._codec: Codec | None = None
         self._first = b""
@@ -197,7 +199,8 @@ class Connection(asyncio.Protocol):
             )
             transport.abort()
             return
-        self.close_if_refused()
+        has_dropped = not self._first_authorities <= self._group.guard.authorities
+        self.close_if_refused(has_dropped=has_dropped)
         self._timer = self._group.loop.call_later(IDLE_START_S, self._close_if_silent)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
@@ -214,7 +217,7 @@ class Connection(asyncio.Protocol):
             self._codec.close()
             self._codec = None
 
-    def close_if_refused(self, *, has_dropped: bool = False) -> None:
+    def close_if_refused(self, *, has_dropped: bool) -> None:
         """Drop a caller whose certificate is not (or no longer) good enough."""
         transport = self._transport
         if transport is None:
