@@ -28,6 +28,7 @@ from kvclient.archive.folder import History
 from raftkvctl.past.archived import Continuation
 
 SEEDS = 400 if os.environ.get("RAFTKV_LONG") else 60
+LEASES_LEFT_OPEN = (411, 1013, 1807, 2082)
 MUTANT_SEEDS = 60
 STEPS = 400
 CLUSTER = 7
@@ -66,6 +67,8 @@ class World:
         """Seconds by lease."""
         self.named: dict[int, int] = {}
         """The last revision that names a lease, for those that have not ended since."""
+        self.cuts: list[tuple[Collector, Span, list[int]]] = []
+        """Who wrote which segment, and the leases whose time it had not heard by then."""
 
     @property
     def revision(self) -> int:
@@ -185,6 +188,8 @@ class World:
         segment = archiver.collector.cut()
         if segment is not None:
             archiver.spool[segment[0]] = segment[1]
+            owed = archiver.collector.list_new_leases()
+            self.cuts.append((archiver.collector, parse_name(segment[0]), owed))
 
     def upload(self) -> None:
         archiver = self.chance.choice(self.archivers)
@@ -247,13 +252,24 @@ class World:
             assert end == newest or end + 1 in self.reported, f"a gap after {end} is hidden"
             assert list(history.rows(end)) == self.rows(begin + 1, end)
             for lease, revision in self.named.items():
-                if begin < revision <= end:
-                    assert history.leases[lease] == self.leases[lease], "it has another time"
+                if begin < revision <= end and history.leases[lease] != self.leases[lease]:
+                    assert self.is_left_open(lease, revision, end), "it has another time"
+                    assert history.leases[lease] in (0, UNKNOWN_TTL_S), "it has another time"
             if any(span.first <= begin <= span.last for span in spans):
                 self.check_snapshot(directory, begin, end)
             self.check_restore(directory, begin, newest)
             for _ in range(10):
                 self.check_time(history, begin, end)
+
+    def is_left_open(self, lease: int, revision: int, end: int) -> bool:
+        """The manual's limit: a segment lacks a lease's time, and its writer's next is not read."""
+        return any(
+            span.last >= end
+            or (other is not writer and after.first <= span.last + 1 <= after.last)
+            for writer, span, owed in self.cuts
+            if lease in owed and revision <= span.last
+            for other, after, _ in self.cuts
+        )
 
     def check_snapshot(self, directory: Path, begin: int, end: int) -> None:
         """The changes follow a snapshot whose last row they have, and no other one."""
@@ -298,7 +314,7 @@ def run(seed: int, directory: Path) -> None:
     world.check(directory)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", [*range(SEEDS), *LEASES_LEFT_OPEN])
 def test_the_archive_is_the_history(seed: int, tmp_path: Path) -> None:
     run(seed, tmp_path)
 
