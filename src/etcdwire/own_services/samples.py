@@ -102,3 +102,5 @@ class SamplesResponse(Message):
     samples: list[MemberSample] = of(3, "repeated MemberSample")
     now_ms: int = of(4, "int64")
     """By its wall clock; 0 from members of former versions."""
+    is_just_started: bool = of(5, "bool")
+    """Whether all samples are from before its start."""

@@ -104,6 +104,10 @@ class Recheckable(Listener, Protocol):
 class Samples(Protocol):
     """What a member notes of itself every few seconds."""
 
+    @property
+    def is_just_started(self) -> bool:
+        """Whether it has noted nothing since its start."""
+
     def read(self, after_ms: int, until_ms: int) -> list[MemberSample]:
         """Samples of a time, the oldest first; from any thread."""
 

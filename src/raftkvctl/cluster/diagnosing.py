@@ -22,6 +22,7 @@ from raftkvctl.cluster.diagnosis import (
     Problem,
     compare_clocks,
     describe,
+    find_new_starts,
     find_problems,
     find_usual_clock,
     look_at_part,
@@ -75,9 +76,10 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
     now_ms += find_usual_clock(members)
     first_ms, last_ms = find_span(arguments.since, arguments.at, now_ms)
     wrong_clocks = compare_clocks(members, now_ms)
+    present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
     problems = [
         one
-        for one in (*look_at_part(members, now_ms), *wrong_clocks, *find_problems(members))
+        for one in (*present, *find_problems(members))
         if one.ended_ms > first_ms and one.began_ms <= last_ms + WRONG_CLOCK_MS
     ]
     if options.output == "json":
@@ -145,6 +147,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
                     asked_ms = _now_ms()
                     answer = one.call(SAMPLES_PATH, request, SamplesResponse)
                     history.ahead_ms = _find_ahead_ms(asked_ms, answer.now_ms, _now_ms())
+                    history.is_just_started = answer.is_just_started
                     if not answer.samples:
                         break
                     history.samples += answer.samples

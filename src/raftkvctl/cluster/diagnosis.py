@@ -192,6 +192,12 @@ class Problem:
     failed: int = 0
 
     @property
+    def rank(self) -> int:
+        """That of its cause; but a little want of memory explains no member that was away."""
+        is_mild = self.cause is MEMORY and self.worst < WAITING
+        return DISK_SLOW.rank if is_mild else self.cause.rank
+
+    @property
     def title(self) -> str:
         """What happened."""
         return self.cause.title.format(member=self.member, other=self.other)
@@ -213,6 +219,8 @@ class MemberHistory:
     """Of the clock of who asks, or behind it if negative; None if it did not tell."""
     part: StandbyStatusResponse = field(default_factory=StandbyStatusResponse)
     """Whether its cluster follows another one or has retired, at present: no sample says that."""
+    is_just_started: bool = False
+    """Whether all its samples are from before its start."""
 
 
 Found = tuple[Cause, str, str, float]
@@ -229,7 +237,7 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     problems = _join_shared(problems)
     for problem in problems:
         _add_effects(problem, members)
-    return sorted(problems, key=lambda p: (p.cause.rank, p.began_ms - p.ended_ms))
+    return sorted(problems, key=lambda p: (p.rank, p.cause.rank, p.began_ms - p.ended_ms))
 
 
 def find_usual_clock(members: Sequence[MemberHistory]) -> int:
@@ -252,6 +260,16 @@ def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Proble
             for sample in member.samples:
                 sample.ended_ms -= ahead_ms
     return found
+
+
+def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
+    """Restarts that no sample tells of yet."""
+    text = "it has only just started"
+    return [
+        Problem(RESTART, one.name, "", min(one.samples[-1].ended_ms, now_ms), now_ms, text, 1)
+        for one in members
+        if one.is_just_started and one.samples
+    ]
 
 
 def look_at_part(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:

@@ -72,13 +72,14 @@ def test_a_restart_is_told(tmp_path: Path, capsys: Output) -> None:
         member.start()
         cluster.wait_healthy()
 
-        def list_titles() -> list[str]:
+        def tell_restart() -> str:
             """Of the time since the start, to which no sample from before it belongs."""
-            found = diagnose(cluster.endpoints, capsys, time.monotonic() - began_s)
-            return [problem["what"] for problem in found]
+            found = diagnose(cluster.endpoints, capsys, time.monotonic() - began_s + 1)
+            (evidence,) = (one["evidence"] for one in found if "restarted" in one["what"])
+            return evidence
 
         wait_for(
-            lambda: any("restarted" in title for title in list_titles()),
+            lambda: "it was away" in tell_restart(),
             6 * INTERVAL_S,
             "the sample after the restart tells",
         )

@@ -247,3 +247,14 @@ def test_the_present_leader_tells_the_cluster_s_part(
 )
 def test_a_member_keeps_its_name_at_the_start_of_a_sentence(cause: Cause, title: str) -> None:
     assert describe(Problem(cause, "m0", "", 1, 2, "", 1), str)[0] == f"1 to 2: {title}."
+
+
+@pytest.mark.parametrize(
+    ("waiting", "first"),
+    [(60, "m1 could not reach m2"), (400, "the machine of m1 had too little memory")],
+)
+def test_only_a_great_want_of_memory_explains_a_member_that_was_away(
+    waiting: int, first: str
+) -> None:
+    gone = [PeerSample(2, trouble="connection refused")]
+    assert find_problems(cluster(memory_waiting=waiting, peers=gone))[0].title == first

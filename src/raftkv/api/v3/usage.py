@@ -67,6 +67,7 @@ def samples(host: Host, call: Call, data: bytes) -> None:
     """Samples of a time, as many as fit."""
     asked = decode_request(SamplesRequest, data)
     kept = host.samples
+    is_new = kept is not None and kept.is_just_started
 
     def read() -> list[MemberSample]:
         return kept.read(asked.after_ms, asked.until_ms) if kept is not None else []
@@ -76,7 +77,7 @@ def samples(host: Host, call: Call, data: bytes) -> None:
             host.cluster_id, host.member_id, host.machine.kv.revision, host.term
         )
         now_ms = int(time.time() * 1000)
-        call.ok(encode(SamplesResponse(header, host.name, found[:SAMPLES_MAX], now_ms)))
+        call.ok(encode(SamplesResponse(header, host.name, found[:SAMPLES_MAX], now_ms, is_new)))
 
     host.run_in_background(read, answer)
 

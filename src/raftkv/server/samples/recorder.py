@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import logging
+import math
 import queue
 import re
 import threading
@@ -32,6 +33,7 @@ RECENT: Final = 720
 METHODS: Final = 4
 TROUBLE_CHARS: Final = 80
 JUMP_MS: Final = 500
+WARNING_INTERVAL_S: Final = 3600.0
 _BEFORE_REASON: Final = re.compile(r".*?: (\[SSL: \w+\] )?(?=\S)")
 _LOG: Final = logging.getLogger("raftkv.samples")
 
@@ -81,6 +83,11 @@ class Recorder:
         gc.callbacks.remove(self._note_collection)
         self._to_write.put(None)
 
+    @property
+    def is_just_started(self) -> bool:
+        """See ``api.host.Samples``."""
+        return not self._recent
+
     def read(self, after_ms: int, until_ms: int) -> list[MemberSample]:
         """Samples of a time, the oldest first; from any thread."""
         found = {one.ended_ms: one for one in list(self._recent)}
@@ -95,15 +102,14 @@ class Recorder:
         return self._times.read_later() if self._times is not None else bytes
 
     def _write(self) -> None:
-        has_failed = False
+        warned_s = -math.inf
         while (write := self._to_write.get()) is not None:
             try:
                 write()
-                has_failed = False
-            except OSError as error:
-                if not has_failed:
+            except OSError as error:  # on a full disk some writes succeed: those over old slots
+                if time.monotonic() - warned_s >= WARNING_INTERVAL_S:
+                    warned_s = time.monotonic()
                     _LOG.warning("samples are kept in memory only for now: %s", error)
-                has_failed = True
 
     def _note_collection(self, phase: str, about: Mapping[str, Any]) -> None:
         del about
