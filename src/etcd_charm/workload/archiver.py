@@ -85,6 +85,8 @@ class Archiver:
         """Since this revision no change is missing."""
         self._retired_at = 0
         """The revision of a cluster that has retired, once it has told all that it will."""
+        self._sent: set[Path] = set()
+        """Segments that are here and went to the bucket with this order's key."""
         self._look_s = 0.0
         self._is_broken = False
 
@@ -140,6 +142,7 @@ class Archiver:
                     name = name_segment(*span)
                     self._store.put(folder.name, name, (folder / name).read_bytes())
                     host.write_file(folder / END, str(span.last), mode=0o600)
+                    self._sent.add(folder / name)
             if not self._is_over.is_set():
                 self._join(folder)
         if self._following is not None or not self._order.collects:
@@ -157,18 +160,23 @@ class Archiver:
         self._look_s = 0.0
 
     def _join(self, folder: Path) -> None:
-        """Replace many small objects by a large one: a restore asks for each, and so does a list."""
+        """Replace many small objects by a large one: a restore asks for each, and so does a list.
+
+        Those of a former order stay as they are: they may have the key of an earlier snapshot.
+        """
         end = _read_end(folder)
         spans = [span for span in list_spans(folder) if span.last <= end]
         paths = [folder / name_segment(*span) for span in spans]
         is_due = len(paths) >= JOINED or sum(path.stat().st_size for path in paths) >= JOINED_BYTES
         is_whole = all(two.first == one.last + 1 for one, two in pairwise(spans))
-        if is_due and is_whole and len(paths) > 1:
+        own = [path for path in paths if path in self._sent]
+        if is_due and is_whole and len(own) > 1:
             with contextlib.suppress(SegmentError):  # damaged here, and whole in the bucket
-                self._store.put_joined(folder.name, paths)
+                self._store.put_joined(folder.name, own)
         if is_due or not is_whole or not self._order.collects:
             for path in paths:
                 path.unlink()
+            self._sent.difference_update(paths)
 
     def _care(self) -> None:
         """Drop what no snapshot needs, and see whether there is one that the changes continue."""

@@ -22,7 +22,7 @@ from etcdwire.changes.segments import SegmentBuilder, name_segment
 from etcdwire.hot import encode_key_value
 from kvclient import Client
 from kvclient.archive.chain import find_chain, find_end
-from kvclient.archive.folder import list_spans
+from kvclient.archive.folder import History, list_spans
 from tests.integration.daemon.test_standby import standby_command
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
@@ -45,10 +45,10 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 class Unit:
     """A machine with an archiver."""
 
-    def __init__(self, cluster: Cluster, home: Path, store: FakeStore) -> None:
+    def __init__(self, cluster: Cluster, home: Path, store: FakeStore, key: str = "") -> None:
         self.home = home
         self._urls = tuple(cluster.endpoints)
-        self.archive = ArchiveStore(store, "app")
+        self.archive = ArchiveStore(store, "app", key)
         self.until_s = 0
         """What it shows to Prometheus."""
 
@@ -256,3 +256,26 @@ def test_one_that_starts_after_a_retirement_brings_the_last_changes(tmp_path: Pa
         with unit.run():
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "the last one is there")
             wait_for(lambda: "took over" in unit.report(), 10, "it says why no more comes")
+
+
+def test_changes_keep_the_key_that_they_were_archived_with(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The snapshot before them has the former key, and a restore takes only one."""
+    monkeypatch.setattr(encryption, "SCRYPT_N", 2)
+    monkeypatch.setattr(archiver, "JOINED", 3)
+    store = FakeStore()
+    old, new = (Unit(cluster, tmp_path, store, key) for key in ("the former key", "the next key"))
+    with cluster.client() as client:
+        cluster_id, revision = read_cluster_id(client), client.put("k", "0")
+        store.objects["app/a.tar.gz"] = b""
+        store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+        for unit, count in ((old, 1), (new, 6)):
+            with unit.run():
+                for _ in range(count):
+                    last = client.put("k", "1")
+                    wait_for(has_revision(unit.archive, cluster_id, last), 20, "in the bucket")
+    (tmp_path / "fetched").mkdir()
+    (found,) = old.archive.list_restorable()
+    old.archive.fetch(found, tmp_path / "fetched", revision=revision + 1)
+    assert History(tmp_path / "fetched", revision).last_revision == revision + 1
