@@ -30,6 +30,7 @@ from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
+from etcdwire.data_classes import changeable
 from etcdwire.messages import RangeRequest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
@@ -53,6 +54,15 @@ CARE_S: Final = 3600.0
 """Between two looks for changes that no snapshot needs."""
 LACKING_S: Final = 60.0
 """Between two looks for a snapshot while there is none."""
+
+
+@changeable
+class Loss:
+    """A cluster has lost archived changes."""
+
+    cluster_id: int
+    second: int = 0
+    """Names the folder that they are moved to, from the first attempt on."""
 
 
 class Archiver:
@@ -79,8 +89,8 @@ class Archiver:
         self._following: Following | None = None
         self._report = ArchiveReport()
         self._cluster_id = 0
-        self._diverged = 0
-        """A cluster that has lost archived changes."""
+        self._loss: Loss | None = None
+        """No changes are taken until the lost ones are set aside."""
         self._first = 0
         """Since this revision no change is missing."""
         self._retired_at = 0
@@ -133,8 +143,8 @@ class Archiver:
     def _bring(self) -> None:
         """Copy all that is new here into the bucket."""
         kept_s = self._kept_s
-        if self._diverged:
-            self._set_aside(self._diverged)
+        if self._loss is not None:
+            self._set_aside(self._loss)
         for folder in sorted((self._home / SPOOL).glob("*")):
             end = _read_end(folder)
             for span in list_spans(folder):
@@ -150,13 +160,14 @@ class Archiver:
         if kept_s and self._order.collects and not self._is_over.is_set():
             self._show(kept_s)
 
-    def _set_aside(self, cluster_id: int) -> None:
+    def _set_aside(self, loss: Loss) -> None:
         """Begin another archive for a cluster whose history is not the archived one any more."""
-        history = self._store.set_aside(cluster_id, int(time.time()))
-        folder = self._home / SPOOL / name_history(cluster_id)
+        loss.second = loss.second or int(time.time())
+        history = self._store.set_aside(loss.cluster_id, loss.second)
+        folder = self._home / SPOOL / name_history(loss.cluster_id)
         if folder.exists():
             folder.rename(folder.with_name(history))
-        self._diverged = 0
+        self._loss = None
         self._look_s = 0.0
 
     def _join(self, folder: Path) -> None:
@@ -216,13 +227,16 @@ class Archiver:
 
     def _follow_on(self) -> None:
         while not self._is_over.is_set():
+            if self._loss is not None:
+                self._is_over.wait(PAUSE_S)
+                continue
             try:
                 with Client(self._order.urls, tls=self._tls) as client:
                     self._collect(client)
             except (KvClientError, ArchiveError, NeedsOperator, OSError) as error:
                 self._following = None
                 if isinstance(error, DivergedError):
-                    self._diverged = self._cluster_id
+                    self._loss = Loss(self._cluster_id)
                     self._has_news.set()
                 self._tell(str(error))
                 self._is_over.wait(PAUSE_S)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import shutil
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
 from etcd_charm.workload import archiver
 from etcd_charm.workload.admin import Admin
@@ -20,6 +23,8 @@ from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SegmentBuilder, name_segment
 from etcdwire.hot import encode_key_value
+from etcdwire.messages import KeyValue
+from etcdwire.protobuf import decode
 from kvclient import Client
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History, list_spans
@@ -256,6 +261,97 @@ def test_one_that_starts_after_a_retirement_brings_the_last_changes(tmp_path: Pa
         with unit.run():
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "the last one is there")
             wait_for(lambda: "took over" in unit.report(), 10, "it says why no more comes")
+
+
+def restore_values(archive: ArchiveStore, snapshot_id: str, folder: Path) -> list[bytes]:
+    """What a restore writes after a snapshot."""
+    (found,) = (one for one in archive.list_restorable() if one.base.snapshot_id == snapshot_id)
+    folder.mkdir()
+    archive.fetch(found, folder)
+    history = History(folder, found.base.revision)
+    return [decode(KeyValue, row).value for _, row in history.rows(history.last_revision)]
+
+
+class Rebuilt:
+    """A cluster that loses what is written after a snapshot, and the archivers of before and after."""
+
+    def __init__(self, cluster: Cluster, home: Path, store: FakeStore) -> None:
+        self._cluster, self.store = cluster, store
+        self._data, self._copy = home / cluster.members[0].name, home / "lagging"
+        for name in ("former", "next"):
+            (home / name).mkdir()
+        self.former, self.next = (Unit(cluster, home / name, store) for name in ("former", "next"))
+        with cluster.client() as client:
+            self.cluster_id = read_cluster_id(client)
+        self.note_snapshot("app/before.tar.gz", self.put("0"))
+        cluster.members[0].stop()
+        shutil.copytree(self._data, self._copy)
+        cluster.start_members()
+
+    def put(self, value: str) -> int:
+        with self._cluster.client() as client:
+            return client.put("k", value)
+
+    def archive(self, value: str) -> int:
+        revision = self.put(value)
+        wait_for(has_revision(self.next.archive, self.cluster_id, revision), 20, "in the bucket")
+        return revision
+
+    def spool(self, value: str) -> None:
+        revision, folder = self.put(value), self.former.home / f"changes/{self.cluster_id:x}"
+        wait_for(lambda: find_end(list_spans(folder)) >= revision, 20, "it waits on the unit")
+
+    def note_snapshot(self, name: str, revision: int, made_at: str = "2026-01-02") -> None:
+        self.store.places[name] = format_place(self.cluster_id, revision, revision)
+        self.store.made[name] = made_at
+        self.store.objects[name] = b""
+
+    def lose_changes(self) -> None:
+        self._cluster.kill()
+        shutil.rmtree(self._data)
+        self._copy.rename(self._data)
+        self._cluster.start_members()
+
+    def has_begun_anew(self, unit: Unit) -> bool:
+        """Whether it has set its changes aside, and takes others."""
+        has_aside = any(unit.home.glob(f"changes/{self.cluster_id:x}.*"))
+        is_anew = (unit.home / f"changes/{self.cluster_id:x}").exists()
+        return has_aside and is_anew and '"problem": ""' in unit.report()
+
+
+@pytest.fixture
+def rebuilt(tmp_path: Path) -> Iterator[Rebuilt]:
+    with Cluster("raftkv", tmp_path) as cluster:
+        yield Rebuilt(cluster, tmp_path, FakeStore())
+
+
+class BreakingStore(FakeStore):
+    """Fails after it has moved a segment, until the next second has begun."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._broke_s = 0
+
+    def move(self, folder: str, target: str) -> None:
+        if not self._broke_s:
+            self._broke_s, name = int(time.time()), min(self.list_names(folder))
+            self.objects[f"{target}/{name}"] = self.objects.pop(f"{folder}/{name}")
+            wait_for(lambda: int(time.time()) > self._broke_s, 5, "the next second")
+            raise NeedsOperator("it is away")
+        super().move(folder, target)
+
+
+def test_an_archive_that_is_set_aside_in_two_attempts_stays_whole(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster:
+        rebuilt = Rebuilt(cluster, tmp_path, BreakingStore())
+        with rebuilt.former.run():
+            for value in ("lost 1", "lost 2", "lost 3"):
+                rebuilt.archive(value)
+        rebuilt.lose_changes()
+        with rebuilt.next.run():
+            wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
+    restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
+    assert restored == [b"lost 1", b"lost 2", b"lost 3"]
 
 
 def test_changes_keep_the_key_that_they_were_archived_with(
