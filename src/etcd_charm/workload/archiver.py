@@ -22,7 +22,7 @@ from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order
+from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order, read_report
 from etcd_charm.workload.archives.store import ArchiveStore, Base, continue_base, name_history
 from etcd_charm.workload.backups.object_store import ObjectStore
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
@@ -87,7 +87,8 @@ class Archiver:
         self._is_over = threading.Event()
         self._has_news = threading.Event()
         self._following: Following | None = None
-        self._report = ArchiveReport()
+        self._report = read_report(home)
+        """As it stands in the file, so that what the process before has said is taken back."""
         self._cluster_id = 0
         self._loss: Loss | None = None
         """No changes are taken until the lost ones are set aside."""

@@ -649,7 +649,7 @@ class LocalWorkload(Workload):
         archiving.keep(self._paths, unit, wanted)
 
     def read_archiver(self) -> ArchiveReport:
-        return archiving.read_report(self._paths)
+        return archiving.read_report(self._paths.archive)
 
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         archiving.end(self._paths, unit, brings_rest=brings_rest)

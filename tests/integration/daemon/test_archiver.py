@@ -149,6 +149,21 @@ def test_a_compaction_that_was_faster_asks_for_a_snapshot(
     assert unit.archive.list_restorable()[0].last_revision == kept
 
 
+def test_a_problem_ends_with_the_order_that_had_it(cluster: Cluster, tmp_path: Path) -> None:
+    store = FakeStore()
+    unit = Unit(cluster, tmp_path, store)
+    with cluster.client() as client:
+        revision = client.put("k", "0")
+        store.objects["app/a.tar.gz"] = b""
+        store.places["app/a.tar.gz"] = format_place(read_cluster_id(client), revision, revision)
+        store.problem = "the secret key is wrong"
+        with unit.run():
+            wait_for(lambda: store.problem in unit.report(), 10, "the problem is reported")
+        store.problem = ""
+        with unit.run():
+            wait_for(lambda: '"problem": ""' in unit.report(), 10, "it is taken back")
+
+
 def has_begun(unit: Unit) -> bool:
     return any(unit.home.glob("changes/*"))
 

@@ -41,10 +41,10 @@ def read_order(path: Path) -> Archiving:
     return Archiving(**{**found, "bucket": Bucket(**bucket), "urls": tuple(found["urls"])})
 
 
-def read_report(paths: Paths) -> ArchiveReport:
-    """Return how the archiver is, as it said last."""
+def read_report(home: Path) -> ArchiveReport:
+    """Return how the archiver in a folder is, as it said last."""
     try:
-        return ArchiveReport(**json.loads((paths.archive / REPORT).read_text()))
+        return ArchiveReport(**json.loads((home / REPORT).read_text()))
     except (OSError, ValueError, TypeError):
         return ArchiveReport()
 
