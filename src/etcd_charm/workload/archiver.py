@@ -4,10 +4,14 @@ One thread follows the cluster and writes segments to a folder here; the other b
 bucket, oldest first, and deletes them here. So a bucket that is away for hours costs nothing but
 room, of which there is a limit; then the changes wait in the cluster's own history. Who was the
 leader brings what is left and ends.
+
+That may be long after a rebuild, which has used the same revisions for other changes. So after a
+start, a failure or a quiet time, the folders here are first compared with the bucket.
 """
 
 import contextlib
 import json
+import math
 import shutil
 import signal
 import sys
@@ -29,7 +33,7 @@ from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
-from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
+from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
 from etcdwire.data_classes import changeable
 from etcdwire.messages import RangeRequest
 from kvclient import Client, KvClientError, RequestError
@@ -42,6 +46,10 @@ from kvclient.archive.following import Following, look_at_any
 
 END: Final = "end"
 """The last revision that went from here to the bucket."""
+KNOWN: Final = "known"
+"""The cluster's archives that had been set aside when a folder here was begun."""
+LOST: Final = "lost"
+"""Beside the folders: the last one whose revisions the bucket has with other changes."""
 JOINED: Final = 64
 JOINED_BYTES: Final = 32 << 20
 """So many segments, or so large ones, become one."""
@@ -54,6 +62,8 @@ CARE_S: Final = 3600.0
 """Between two looks for changes that no snapshot needs."""
 LACKING_S: Final = 60.0
 """Between two looks for a snapshot while there is none."""
+QUIET_S: Final = 60.0
+"""After so long without a segment for the bucket, another archiver may have been there."""
 
 
 @changeable
@@ -61,6 +71,8 @@ class Loss:
     """A cluster has lost archived changes."""
 
     cluster_id: int
+    moves: int
+    """``Archiver._moves`` when it was compared: after a further one it is compared again."""
     second: int = 0
     """Names the folder that they are moved to, from the first attempt on."""
 
@@ -96,6 +108,14 @@ class Archiver:
         """Since this revision no change is missing."""
         self._retired_at = 0
         """The revision of a cluster that has retired, once it has told all that it will."""
+        self._moves = self._begun_at = 0
+        """How many folders were given up here: until now, and when the cluster was compared."""
+        self._moving = threading.Lock()
+        """No folder is given up while it is compared with the cluster."""
+        self._is_compared = False
+        """Whether the folders were compared with the bucket since the start, and its last failure."""
+        self._sent_s = -math.inf
+        """When the last segment went to the bucket."""
         self._sent: set[Path] = set()
         """Segments that are here and went to the bucket with this order's key."""
         self._look_s = 0.0
@@ -132,6 +152,7 @@ class Archiver:
                 self._bring()
                 self._care()
             except NeedsOperator as need:
+                self._is_compared = False
                 self._tell(str(need))
                 self._is_over.wait(pause_s)
                 pause_s = min(pause_s * 2, PAUSE_MAX_S)
@@ -146,14 +167,14 @@ class Archiver:
         kept_s = self._kept_s
         if self._loss is not None:
             self._set_aside(self._loss)
-        for folder in sorted((self._home / SPOOL).glob("*")):
-            end = _read_end(folder)
-            for span in list_spans(folder):
-                if span.last > end and not self._is_over.is_set():
+        for folder, spans in self._find_waiting().items():
+            for span in spans:
+                if not self._is_over.is_set():
                     name = name_segment(*span)
                     self._store.put(folder.name, name, (folder / name).read_bytes())
                     host.write_file(folder / END, str(span.last), mode=0o600)
                     self._sent.add(folder / name)
+                    self._sent_s = time.monotonic()
             if not self._is_over.is_set():
                 self._join(folder)
         if self._following is not None or not self._order.collects:
@@ -161,14 +182,57 @@ class Archiver:
         if kept_s and self._order.collects and not self._is_over.is_set():
             self._show(kept_s)
 
+    def _find_waiting(self) -> dict[Path, list[Span]]:
+        """The segments that may go to the bucket now, by folder."""
+        is_quiet = time.monotonic() - self._sent_s >= QUIET_S
+        while True:
+            waiting = {one: _list_waiting(one) for one in sorted((self._home / SPOOL).glob("*"))}
+            doubted = (
+                one for one in waiting if not self._is_compared or (is_quiet and waiting[one])
+            )
+            if not any(map(self._leave_former, doubted)):
+                self._is_compared = True
+                return waiting
+
     def _set_aside(self, loss: Loss) -> None:
         """Begin another archive for a cluster whose history is not the archived one any more."""
-        loss.second = loss.second or int(time.time())
-        history = self._store.set_aside(loss.cluster_id, loss.second)
         folder = self._home / SPOOL / name_history(loss.cluster_id)
-        if folder.exists():
-            folder.rename(folder.with_name(history))
+        if not loss.second and loss.moves == self._moves and not self._leave_former(folder):
+            loss.second = int(time.time())
+        if loss.second:
+            history = self._store.set_aside(loss.cluster_id, loss.second)
+            self._move(folder, folder.with_name(history))
         self._loss = None
+
+    def _leave_former(self, folder: Path) -> bool:
+        """Give a folder up if the bucket has gone on with another history; whether it has."""
+        if "." in folder.name or not folder.exists():  # set aside already
+            return False
+        history, known = folder.name, folder / KNOWN
+        if known.exists():  # earlier charms wrote none
+            names = known.read_text().split()
+            aside = (one for one in self._store.list_aside(history) if one not in names)
+            history = next((one for one in aside if not folder.with_name(one).exists()), history)
+        waiting = _list_waiting(folder)
+        if self._store.has_other_changes(history, folder, waiting):
+            lost = self._home / LOST
+            shutil.rmtree(lost, ignore_errors=True)
+            self._move(folder, lost)
+            text = f"the bucket has other changes from revision {waiting[0].first} on: see {lost}"
+            print(text, file=sys.stderr, flush=True)
+            return True
+        if history != folder.name:
+            self._move(folder, folder.with_name(history))
+        return history != folder.name
+
+    def _move(self, folder: Path, target: Path) -> None:
+        """Give a folder up: changes are taken anew, from where the bucket ends."""
+        with self._moving:
+            if folder.exists():
+                folder.rename(target)
+            self._moves += 1
+            if (following := self._following) is not None:
+                following.stop()
         self._look_s = 0.0
 
     def _join(self, folder: Path) -> None:
@@ -237,7 +301,7 @@ class Archiver:
             except (KvClientError, ArchiveError, NeedsOperator, OSError) as error:
                 self._following = None
                 if isinstance(error, DivergedError):
-                    self._loss = Loss(self._cluster_id)
+                    self._loss = Loss(self._cluster_id, self._begun_at)
                     self._has_news.set()
                 self._tell(str(error))
                 self._is_over.wait(PAUSE_S)
@@ -247,7 +311,9 @@ class Archiver:
         self._cluster_id, look, retirement = look_at_any(client)
         if retirement is not None and look.revision == self._retired_at:
             raise retirement
-        self._following = self._begin(client, look)
+        with self._moving:
+            self._begun_at = self._moves
+            self._following = self._begin(client, look)
         self._has_news.set()
         if self._is_over.is_set():  # ``stop`` did not know it yet
             return
@@ -262,6 +328,8 @@ class Archiver:
         folder = self._home / SPOOL / name_history(self._cluster_id)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         drop_partial(folder)
+        if not (folder / KNOWN).exists():
+            self._note_known(folder)
         end = self._find_end(client, folder)
         first = max((end or look.revision) + 1, 2)
 
@@ -282,6 +350,20 @@ class Archiver:
             self._look_s = 0.0
 
         return Following(client, collector, keep, report, self._note)
+
+    def _note_known(self, folder: Path) -> None:
+        """Write down which archives of its cluster are set aside by now.
+
+        Raises:
+            NeedsOperator: the bucket does not answer, and the folder is new.
+        """
+        try:
+            names = self._store.list_aside(folder.name)
+        except NeedsOperator:
+            if not (list_spans(folder) or _read_end(folder)):
+                raise
+        else:
+            host.write_file(folder / KNOWN, " ".join(names), mode=0o600)
 
     def _note(self, _: int, second: int) -> None:
         self._kept_s = second
@@ -338,6 +420,12 @@ def _read_end(folder: Path) -> int:
     """The last revision that went from a folder to the bucket."""
     mark = folder / END
     return int(mark.read_text()) if mark.exists() else 0
+
+
+def _list_waiting(folder: Path) -> list[Span]:
+    """The segments of a folder that are still to go to the bucket."""
+    end = _read_end(folder)
+    return [span for span in list_spans(folder) if span.last > end]
 
 
 def main() -> None:

@@ -43,6 +43,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archiver, "PAUSE_S", 0.1)
+    monkeypatch.setattr(archiver, "PAUSE_MAX_S", 0.5)
     monkeypatch.setattr(archiver, "LACKING_S", 0.1)
     monkeypatch.setattr(archiver, "JOINED", 2)
 
@@ -330,14 +331,78 @@ class Rebuilt:
     def has_begun_anew(self, unit: Unit) -> bool:
         """Whether it has set its changes aside, and takes others."""
         has_aside = any(unit.home.glob(f"changes/{self.cluster_id:x}.*"))
-        is_anew = (unit.home / f"changes/{self.cluster_id:x}").exists()
-        return has_aside and is_anew and '"problem": ""' in unit.report()
+        return has_aside and (unit.home / f"changes/{self.cluster_id:x}").exists()
 
 
 @pytest.fixture
 def rebuilt(tmp_path: Path) -> Iterator[Rebuilt]:
     with Cluster("raftkv", tmp_path) as cluster:
         yield Rebuilt(cluster, tmp_path, FakeStore())
+
+
+def spool_lost_changes(rebuilt: Rebuilt) -> None:
+    """The bucket gets none of them, so the next leader finds nothing wrong there."""
+    with rebuilt.former.run():
+        wait_for(lambda: rebuilt.former.until_s, 20, "the bucket has all until now")
+        rebuilt.store.problem = "it is away"
+        rebuilt.spool("lost 1")
+        rebuilt.spool("lost 2")
+    rebuilt.store.problem = ""
+    rebuilt.lose_changes()
+
+
+def test_lost_changes_that_come_late_do_not_replace_others(
+    rebuilt: Rebuilt, tmp_path: Path
+) -> None:
+    spool_lost_changes(rebuilt)
+    with rebuilt.next.run():
+        for value in ("1", "2", "3"):
+            rebuilt.archive(value)
+    with rebuilt.former.run(collects=False) as thread:
+        thread.join(timeout=30)
+    restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
+    assert restored == [b"1", b"2", b"3"]
+
+
+def test_lost_changes_that_come_first_are_not_continued(
+    rebuilt: Rebuilt, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver, "QUIET_S", 0.0)
+    spool_lost_changes(rebuilt)
+    with rebuilt.next.run():
+        wait_for(lambda: rebuilt.next.until_s, 20, "it follows")
+        with rebuilt.former.run(collects=False) as thread:
+            thread.join(timeout=30)
+        rebuilt.put("1")
+        wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
+    restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
+    assert restored == [b"lost 1", b"lost 2"]
+
+
+def test_a_machine_that_comes_back_leaves_the_new_archive_alone(
+    rebuilt: Rebuilt, tmp_path: Path
+) -> None:
+    """Its service starts with the order that it had as the leader."""
+    with rebuilt.former.run():
+        rebuilt.archive("lost 1")
+        rebuilt.archive("lost 2")
+        rebuilt.store.problem = "it is away"
+        rebuilt.spool("lost 3")
+    rebuilt.store.problem = ""
+    rebuilt.lose_changes()
+    with rebuilt.next.run():
+        wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
+        wait_for(lambda: rebuilt.next.until_s, 20, "it follows")
+        rebuilt.note_snapshot("app/later.tar.gz", rebuilt.archive("1"), "2999-01-01")
+        rebuilt.archive("2")
+        rebuilt.former.until_s = 0
+        with rebuilt.former.run():
+            wait_for(lambda: rebuilt.former.until_s, 20, "it has brought all, and follows")
+        rebuilt.archive("3")
+    archive = rebuilt.next.archive
+    assert restore_values(archive, "app/later.tar.gz", tmp_path / "new") == [b"2", b"3"]
+    lost = [b"lost 1", b"lost 2", b"lost 3"]
+    assert restore_values(archive, "app/before.tar.gz", tmp_path / "old") == lost
 
 
 class BreakingStore(FakeStore):

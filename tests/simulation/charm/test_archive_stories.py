@@ -8,9 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, format_place
+from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
+from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.archiver import KNOWN, Archiver
+from etcd_charm.workload.archives.service import SPOOL
 from etcd_charm.workload.archives.store import ArchiveStore, Restorable
 from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.engines.interface import Archiving
+from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentBuilder, name_segment
 from etcdwire.hot import encode_key_value
@@ -26,7 +31,7 @@ KEPT = 3
 class Story:
     """A cluster, and its bucket."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, homes: Path) -> None:
         self.rng = random.Random(seed)
         self.store = FakeStore()
         self.second = 1_800_000_000
@@ -37,12 +42,18 @@ class Story:
         self.has_changed_key = False
         self.snapshots: dict[str, tuple[list[Row], list[Row]]] = {}
         """The rows of each, and of the history that it is part of."""
+        self.homes = homes
+        self.away: list[tuple[Path, ArchiveStore]] = []
+        """Machines with changes that the cluster has lost, and that the bucket never got."""
 
     @property
     def archive(self) -> ArchiveStore:
         return ArchiveStore(self.store, "app", self.key)
 
     def write(self) -> None:
+        self.archive.put("1", *self.make_segment())
+
+    def make_segment(self) -> tuple[str, bytes]:
         builder = SegmentBuilder(1)
         for _ in range(self.rng.randrange(1, 4)):
             revision = len(self.rows) + 2
@@ -50,7 +61,7 @@ class Story:
             self.rows.append((revision << 21, value))
             self.seconds[self.rows[-1]] = self.second
             builder.add(self.rows[-1:], self.second)
-        self.archive.put("1", name_segment(builder.first, builder.last), builder.finish({}))
+        return name_segment(builder.first, builder.last), builder.finish({})
 
     def take_snapshot(self) -> None:
         name = f"app/etcd-snapshot-{self.second}.tar.gz{ENCRYPTED if self.key else ''}"
@@ -63,11 +74,34 @@ class Story:
         self.rows = self.rows[: self.rng.randrange(len(self.rows) + 1)]
         self.archive.set_aside(1, self.second)
 
+    def lose_leader(self) -> None:
+        """Its last changes are nowhere else. The next leader may find nothing wrong in the bucket."""
+        home, count = self.homes / str(self.second), len(self.rows)
+        folder = home / SPOOL / "1"
+        folder.mkdir(parents=True)
+        (folder / KNOWN).write_text(" ".join(self.archive.list_aside("1")))
+        name, data = self.make_segment()
+        (folder / name).write_bytes(data)
+        self.away.append((home, self.archive))
+        if self.rng.random() < 0.5:
+            self.rebuild()
+            return
+        del self.rows[count:]
+        self.second += 1
+        self.write()
+
+    def come_back(self) -> None:
+        order = Archiving(Bucket("b", "a", "s"), "app", "", 1, KEPT, (), collects=False)
+        while self.away:
+            home, archive = self.away.pop()
+            Archiver(order, archive, home, Admin(Paths(charm=home, root=home))).run()
+
     def change_key(self) -> None:
         self.has_changed_key = True
         self.key = self.rng.choice(("", f"the phrase of {self.second}"))
 
     def drop(self) -> None:
+        self.come_back()  # what is dropped cannot be compared, and no snapshot that is kept needs it
         self.archive.drop_outdated(1, KEPT)
 
     def check(self, found: Restorable, folder: Path) -> None:
@@ -85,11 +119,13 @@ class Story:
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
-    story = Story(seed)
+    story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1), k=STEPS):
+    steps += (story.lose_leader, story.come_back)
+    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1), k=STEPS):
         story.second += 1
         step()
+    story.come_back()
     for number, found in enumerate(story.archive.list_restorable()):
         if story.archive.has_key(found):
             story.check(found, tmp_path / str(number))

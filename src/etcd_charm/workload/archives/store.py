@@ -9,7 +9,7 @@ then set aside under the time, and with it the snapshots from before: later chan
 """
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -18,7 +18,7 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
-from etcdwire.changes.rows import Row
+from etcdwire.changes.rows import Row, revision_of
 from etcdwire.changes.segments import (
     HEADER_BYTES,
     Header,
@@ -197,6 +197,30 @@ class ArchiveStore:
         parts = {name.partition("/")[0].partition(".") for name in names}
         return sorted((int(second), cluster) for cluster, _, second in parts if second.isdigit())
 
+    def list_aside(self, history: str) -> list[str]:
+        """Return the folders that a cluster's changes were set aside in, the first one first."""
+        return [f"{name}.{second}" for second, name in self._list_ends() if name == history]
+
+    def has_other_changes(self, history: str, folder: Path, spans: Sequence[Span]) -> bool:
+        """Whether the bucket has other changes than some segments of a folder.
+
+        The last two segments that overlap, and can be read, are compared.
+        """
+        there = sorted(self._list_history(history).items(), reverse=True) if spans else []
+        pairs = (
+            (own, span, name)
+            for own in reversed(spans)
+            for span, name in there
+            if span.first <= own.last and own.first <= span.last
+        )
+        for own, span, name in pairs:
+            ((_, data),) = self._objects.read_all((name,))
+            both = Span(max(own.first, span.first), min(own.last, span.last))
+            with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
+                ours = _read_changes((folder / name_segment(*own)).read_bytes(), both)
+                return ours != _read_changes(self._open(name, data), both)
+        return False
+
     def list_restorable(self, kept: int = 0, snapshot_id: str = "") -> list[Restorable]:
         """Return what changes continue, by snapshot, the newest first.
 
@@ -329,6 +353,11 @@ class ArchiveStore:
         for name, data in self._objects.read_all(names[:1]):
             return decode_segment(self._open(name, data)).read_last()
         return []
+
+
+def _read_changes(data: bytes, span: Span) -> list[Row]:
+    rows = decode_segment(data).rows()
+    return [row for row in rows if span.first <= revision_of(row) <= span.last]
 
 
 def _decode(name: str, data: bytes) -> Header:
