@@ -56,6 +56,7 @@ JOINED_BYTES: Final = 32 << 20
 SPOOL_BYTES_MAX: Final = 1 << 30
 FREE_BYTES_MIN: Final = 1 << 30
 """Of the disk, which the engine may need."""
+NO_ROOM: Final = f"the disk of {{}} has less than {FREE_BYTES_MIN >> 30} GiB free: make room there"
 PAUSE_S: Final = 5.0
 PAUSE_MAX_S: Final = 60.0
 CARE_S: Final = 3600.0
@@ -119,6 +120,7 @@ class Archiver:
         self._sent: set[Path] = set()
         """Segments that are here and went to the bucket with this order's key."""
         self._look_s = 0.0
+        self._lacks_room = False
         self._is_broken = False
 
     def stop(self) -> None:
@@ -178,7 +180,7 @@ class Archiver:
             if not self._is_over.is_set():
                 self._join(folder)
         if self._following is not None or not self._order.collects:
-            self._tell("")
+            self._tell(NO_ROOM.format(self._home) if self._lacks_room else "")
         if kept_s and self._order.collects and not self._is_over.is_set():
             self._show(kept_s)
 
@@ -299,7 +301,7 @@ class Archiver:
                 with Client(self._order.urls, tls=self._tls) as client:
                     self._collect(client)
             except (KvClientError, ArchiveError, NeedsOperator, OSError) as error:
-                self._following = None
+                self._following, self._lacks_room = None, False
                 if isinstance(error, DivergedError):
                     self._loss = Loss(self._cluster_id, self._begun_at)
                     self._has_news.set()
@@ -335,7 +337,11 @@ class Archiver:
 
         def keep(name: str, data: bytes) -> None:
             while not self._has_room(folder) and not self._is_over.is_set():
+                if not self._lacks_room:
+                    self._lacks_room = True
+                    self._has_news.set()
                 self._is_over.wait(PAUSE_S)
+            self._lacks_room = False
             write_segment(folder, name, data)
             self._has_news.set()
 

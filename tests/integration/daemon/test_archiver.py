@@ -165,6 +165,17 @@ def test_a_problem_ends_with_the_order_that_had_it(cluster: Cluster, tmp_path: P
             wait_for(lambda: '"problem": ""' in unit.report(), 10, "it is taken back")
 
 
+def test_a_disk_without_room_is_reported(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver, "FREE_BYTES_MIN", 1 << 62)
+    unit = Unit(cluster, tmp_path, FakeStore())
+    with cluster.client() as client, unit.run():
+        wait_for(lambda: client.put("k", "0") and "make room" in unit.report(), 10, "it says so")
+        monkeypatch.setattr(archiver, "FREE_BYTES_MIN", 0)
+        wait_for(lambda: '"problem": ""' in unit.report(), 10, "it goes on")
+
+
 def has_begun(unit: Unit) -> bool:
     return any(unit.home.glob("changes/*"))
 
