@@ -169,10 +169,12 @@ class _AuditedBody:
         return self._body.is_open
 
     def send(self, piece: bytes) -> None:
-        """Send a piece. Only those of a range consist of whole fields."""
-        self._request.streamed_bytes += len(piece)
-        if self._request.path == _RANGE:
-            self._request.streamed_keys += count_rows(piece)
+        """Send a piece. Only those of a range consist of whole fields, the first of its header."""
+        request = self._request
+        if request.path == _RANGE:
+            request.answer = request.answer or piece
+            request.streamed_keys += count_rows(piece)
+        request.streamed_bytes += len(piece)
         self._body.send(piece)
 
     def finish(self) -> None:

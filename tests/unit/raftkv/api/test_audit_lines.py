@@ -24,6 +24,7 @@ from raftkv.api.audit.lines import (
     Sender,
     request_of_put,
 )
+from raftkv.api.calls import GatheredBody
 from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import UNARY
@@ -46,6 +47,16 @@ class Sink:
         maker = AuditLines(wanted or AuditFilter())
         texts = [maker.line(request) for request in self.requests]
         return [json.loads(line) for line in "".join(texts).split("\n") if line]
+
+
+class Gathering:
+    """A call that takes its answer in pieces."""
+
+    def begin(self, length: int) -> GatheredBody:
+        return GatheredBody(self)
+
+    def ok(self, body: bytes) -> None:
+        pass
 
 
 class Reply:
@@ -130,6 +141,17 @@ def test_a_range_tells_how_many_keys_it_read(host: OneMember) -> None:
     call(host, "/v3/kv/range", '{"key":"AA==","range_end":"AA=="}')
     (line,) = host.audit.lines()
     assert (line["key"], line["range_end"], line["keys"]) == ("\0", "\0", 2)
+
+
+def test_a_range_that_is_answered_in_pieces_has_its_revision(host: OneMember) -> None:
+    host.audit = Sink(reads=True)
+    asked = encode(m.RangeRequest(b"a"))
+    body = audit(host, Gathering(), KV + b"Range", asked, NO_SENDER).begin(0)
+    body.send(host.headers.encode(7, 1))
+    body.send(encode(m.RangeResponse(kvs=[m.KeyValue(b"a")])))
+    body.finish()
+    (line,) = host.audit.lines()
+    assert (line["revision"], line["keys"]) == (7, 1)
 
 
 def test_what_is_refused_is_logged_with_its_reason(host: OneMember) -> None:
