@@ -17,6 +17,7 @@ from kvclient import Client, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_begin
 from kvclient.archive.folder import History, list_spans
+from kvclient.archive.phases import read_part
 from kvclient.archive.recognition import has_other_keys
 from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
 from raftkvctl.past.archived import Continuation
@@ -169,6 +170,7 @@ def demand_same(
     """Refuse the archive of another history. A former primary's is right: its changes are here, too.
 
     The ID of a cluster does not tell: one that was restored, or began again, may have kept its own.
+    Where no archived key is left to compare, a successor is known by the revision that it took over at.
     ``span`` is the range that is asked for: who may read nothing else compares its keys.
 
     Raises:
@@ -187,7 +189,7 @@ def demand_same(
     if (
         is_behind
         or here != newest
-        or not (newest or has_id)
+        or not (newest or has_id or read_part(client).promoted_at == last)
         or has_other_keys(client, folder, until=last)
         or has_other_keys(client, folder, lambda key: is_within(key, *span), last)
     ):

@@ -461,8 +461,12 @@ def test_an_archive_may_grow_while_it_is_read(
             read_rows(client, [b"k"], history.last_revision)
 
 
+@pytest.mark.parametrize("deleted", ["xy", "xyk"])
 def test_an_archive_of_another_cluster_is_good_only_for_one_that_took_over(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    deleted: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     changes = tmp_path / "changes"
     with ExitStack() as stack:
@@ -477,7 +481,7 @@ def test_an_archive_of_another_cluster_is_good_only_for_one_that_took_over(
         revision = client.put("k", "1")
         last = client.put("k", "2")
         wait_for(lambda: list_spans(changes) and list_spans(changes)[-1].last == last, 5, "it")
-        for key in ("x", "y"):  # the last segment has a deletion only
+        for key in deleted:  # the last segment has a deletion only
             last = client.put(key, "") + 1
             client.delete(key)
             wait_for(lambda end=last: list_spans(changes)[-1].last == end, 5, "it")
