@@ -758,3 +758,19 @@ def test_who_knows_followers_only_is_told_to_name_the_leader(
         assert run(["--endpoints", cluster.endpoints[1], "standby", "retire"]) == 1
         assert "name all of its members" in capsys.readouterr().err
         assert standby_command(cluster, "retire") == 0
+
+
+def test_a_rehearsal_tells_that_the_primary_s_leader_is_not_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in ("primary", "standby"):
+        (tmp_path / name).mkdir()
+    with Cluster("raftkv", tmp_path / "primary", size=2) as primary, primary.client() as source:
+        primary.lead(primary.members[0])
+        source.put("a", "1")
+        flags = ("--follow", primary.endpoints[1])
+        with Cluster("raftkv", tmp_path / "standby", flags=flags) as standby:
+            with standby.client() as client:
+                wait_equal(client, source)
+            assert standby_command(standby, "promote", "--dry-run") == 1
+            assert "name all of its members" in capsys.readouterr().err

@@ -8,14 +8,33 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
+from typing import Final
 
 from etcdwire.own_services import standby as api
-from kvclient import Client, KvClientError, Unavailable
+from kvclient import Client, KvClientError, RequestError, Unavailable
+from raftkv.replica.state.standby import VOID
 from raftkv.server.following.calls import call_when_prepared
+
+_NO_ATTEMPT: Final = (1 << 63) - 1
+"""Attempts have the index of an entry for their number."""
 
 
 class UnconfirmedError(Exception):
     """The primary may have stopped for good, and it is not known yet whether this standby took over."""
+
+
+def demand_prepared(client: Client) -> None:
+    """See whether a raftkvd could be stopped, by a command that is void.
+
+    Raises:
+        KvClientError: it could not.
+    """
+    request = api.RetireRequest(_NO_ATTEMPT, go_on=True)
+    try:
+        call_when_prepared(client, b"Retire", request, api.RetireResponse)
+    except RequestError as error:
+        if error.message != VOID.message:
+            raise
 
 
 class StoppedRaftkvd:

@@ -28,7 +28,7 @@ from raftkv.server.following.proposals import (
     Proposals,
     list_client_urls,
 )
-from raftkv.server.following.raftkvd_stop import StoppedRaftkvd, UnconfirmedError
+from raftkv.server.following.raftkvd_stop import StoppedRaftkvd, UnconfirmedError, demand_prepared
 from raftkv.server.following.status import Progress
 
 CATCH_UP_S: Final = 15.0
@@ -122,6 +122,8 @@ class Switch(threading.Thread):
         self._prepare()
         if self._has_taken_over():
             raise NotAppliedError("an attempt of before was completed just now: it took over")
+        if read_status(self._lookout.source.client) is not None:
+            demand_prepared(self._lookout.source.client)
         began_s = time.monotonic()
         self._fetch_rest()
         return time.monotonic() - began_s
