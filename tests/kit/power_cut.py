@@ -340,10 +340,11 @@ class DiskImage:
         for at, data in file.pending:
             if way == "everything" or (way in {"some", "torn"} and chance.random() < 0.6):
                 if data is not None and way == "torn" and chance.random() < 0.3:
-                    for start in range(0, len(data), SECTOR_BYTES):
+                    # The sectors are the file's: even a few bytes may lie in two of them.
+                    for sector in range(at - at % SECTOR_BYTES, at + len(data), SECTOR_BYTES):
                         if chance.random() < 0.5:
-                            piece = data[start : start + SECTOR_BYTES]
-                            content.change(at + start, piece)
+                            start = max(sector, at)
+                            content.change(start, data[start - at : sector + SECTOR_BYTES - at])
                 else:
                     content.change(at, data)
         return content

@@ -243,7 +243,6 @@ class Wal:
             self._writer.chain, self._last, self._hard_state = before
             raise
         if self._offset >= self._segment_bytes:
-            self.sync()
             with contextlib.suppress(NoSpaceError):  # the next write needs it, and asks again
                 self._roll()
 
@@ -356,7 +355,12 @@ class Wal:
         self._offset += len(data)
 
     def _roll(self) -> None:
-        """Go on in a new segment; a small one, when the disk has no room for a whole one."""
+        """Go on in a new segment; a small one, when the disk has no room for a whole one.
+
+        Only the last segment may have a torn tail, so this one is synced first, whatever filled it.
+        """
+        if self._writer.synced < self._offset:
+            self.sync()
         previous = self._descriptor
         for size_bytes in (self._segment_bytes, *_SMALL_SEGMENTS_BYTES):
             try:

@@ -132,6 +132,30 @@ def test_trimming_survives_without_its_mark(tmp_path: Path) -> None:
     assert [e.index for e in contents.entries] == list(range(contents.start_index + 1, 41))
 
 
+def test_a_segment_that_trimming_fills_is_synced_before_the_next_begins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A power cut may tear what is not synced, and only the last segment can be repaired."""
+    first, second = (tmp_path / "wal" / segment_name(number) for number in (1, 2))
+    wal = Wal.create(tmp_path / "wal", METADATA, segment_bytes=SEGMENT_BYTES)
+    wal.write([persist(entry(1))])
+    while not any(first.read_bytes()[SEGMENT_BYTES:]):
+        wal.trim_to(1, 1)
+    synced: list[bytes] = []
+    sync = os.fdatasync
+
+    def note(descriptor: int) -> None:
+        sync(descriptor)
+        if not second.exists():
+            synced.append(first.read_bytes())
+
+    monkeypatch.setattr(os, "fdatasync", note)
+    wal.write([persist(entry(2))])
+    wal.close()
+    assert second.exists()
+    assert synced == [first.read_bytes()]
+
+
 def test_a_truncation_across_segments_is_replayed_after_trimming(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     wal = Wal.create(directory, METADATA, segment_bytes=SEGMENT_BYTES)
