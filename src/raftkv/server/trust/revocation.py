@@ -41,10 +41,13 @@ class Revocation:
 
     def may_be_root(self, certificate: bytes) -> bool:
         """See ``guard.CertificateCheck``."""
-        authorities = self._root_authorities
-        return not authorities or _is_issued_by_any(
-            x509.load_der_x509_certificate(certificate), authorities
-        )
+        if not self._root_authorities:
+            return True
+        try:
+            caller = x509.load_der_x509_certificate(certificate)
+        except _UNREADABLE:  # OpenSSL is less strict, but does not tell who signed
+            return False
+        return _is_issued_by_any(caller, self._root_authorities)
 
 
 def _fold(name: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from pathlib import Path
 
-from raftkv.server.trust.revocation import is_vouched_for
+from raftkv.server.trust.revocation import is_vouched_for, load
 from tests.kit.authority import Authority
 
 
@@ -23,3 +23,10 @@ def test_a_certificate_that_only_openssl_reads_stops_no_check(tmp_path: Path) ->
     )
     usual = ssl.PEM_cert_to_DER_cert(authority.issue("usual")[0].read_text())
     assert is_vouched_for(usual, trusted)
+
+
+def test_a_certificate_that_only_openssl_reads_is_not_that_of_root(tmp_path: Path) -> None:
+    authority = Authority(tmp_path, "clients")
+    certificate = with_printable_star(authority.issue("root", organisation="*.a")[0])
+    assert not load("", str(authority.path)).may_be_root(certificate)
+    assert load("", "").may_be_root(certificate)
