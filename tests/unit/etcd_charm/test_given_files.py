@@ -21,6 +21,7 @@ from etcd_charm.workload.machine.paths import Paths
 from tests.unit.etcd_charm.test_machine_steps import authorities, machine, paths
 from tests.unit.etcd_charm.test_operations import with_three
 from tests.unit.etcd_charm.test_reconcile_hooks import change
+from tests.unit.etcd_charm.test_workload_files import write_wheel
 
 __all__ = ["authorities", "machine", "paths"]
 
@@ -62,6 +63,26 @@ def test_a_damaged_engine_is_named_and_the_present_one_stays(paths, tmp_path, co
     with pytest.raises(NeedsOperator, match=r"the resource raftkv is damaged .* attach it again"):
         install.install_engine(machine, bundle)
     assert not machine.engine.exists()
+
+
+@pytest.mark.parametrize(
+    ("name", "changes", "reason"),
+    [
+        ("raftkv.whl", {}, "without version or tags: raftkv.whl"),
+        ("", {"code": "def"}, "does not run .*SyntaxError"),
+        ("", {"code": "import left_out"}, "does not run .*No module named 'left_out'"),
+        ("", {"points": ""}, "does not run .*raftkvd"),
+        ("", {"points": "raftkvd"}, "does not run"),
+    ],
+)
+def test_an_engine_that_does_not_run_is_named_and_leaves_nothing(
+    paths, tmp_path, name, changes, reason
+):
+    wheel = write_wheel(tmp_path, "9.9.9", **changes)
+    bundle = pack(tmp_path / "raftkv", **{name or wheel.name: wheel.read_bytes()})
+    with pytest.raises(NeedsOperator, match=reason):
+        install.install_engine(paths, bundle)
+    assert not list(paths.engines.iterdir())
 
 
 def test_a_truncated_etcd_is_named(tmp_path):

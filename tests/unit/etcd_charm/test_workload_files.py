@@ -289,6 +289,19 @@ def test_wheels_are_chosen_by_their_tags(monkeypatch):
         install.choose_wheels([])
 
 
+POINTS = "[console_scripts]\nraftkvd = raftkv.__main__:main\n"
+
+
+def write_wheel(folder: Path, version: str, code: str = "", points: str = POINTS) -> Path:
+    """Write an engine that says hello, after it has run some code."""
+    wheel = folder / f"raftkv-{version}-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("raftkv/__init__.py", code)
+        archive.writestr("raftkv/__main__.py", "def main():\n    print('hello')\n")
+        archive.writestr(f"raftkv-{version}.dist-info/entry_points.txt", points)
+    return wheel
+
+
 def test_an_engine_is_installed_without_network_and_switched_by_a_link(paths, tmp_path):
     charm = tmp_path / "charm"
     wheelhouse = charm / "engine"
@@ -297,12 +310,7 @@ def test_an_engine_is_installed_without_network_and_switched_by_a_link(paths, tm
     def put_wheel(version: str) -> None:
         for old in wheelhouse.glob("*.whl"):
             old.unlink()
-        wheel = wheelhouse / f"raftkv-{version}-py3-none-any.whl"
-        with zipfile.ZipFile(wheel, "w") as archive:
-            archive.writestr("raftkv/__init__.py", "")
-            archive.writestr("raftkv/__main__.py", "def main():\n    print('hello')\n")
-            points = "[console_scripts]\nraftkvd = raftkv.__main__:main\n"
-            archive.writestr(f"raftkv-{version}.dist-info/entry_points.txt", points)
+        write_wheel(wheelhouse, version)
 
     put_wheel("0.1.0")
     machine = Paths(charm=charm, root=paths.root)
@@ -320,12 +328,11 @@ def test_an_engine_is_installed_without_network_and_switched_by_a_link(paths, tm
 
 
 def test_an_attached_bundle_wins_over_the_wheels_of_the_charm(paths, tmp_path):
-    wheel = tmp_path / "raftkv-0.9.0-py3-none-any.whl"
-    with zipfile.ZipFile(wheel, "w") as archive:
-        archive.writestr("raftkv/__init__.py", "")
+    wheel = write_wheel(tmp_path, "0.9.0")
     bundle = tmp_path / "bundle.tar.gz"
     with tarfile.open(bundle, "w:gz") as archive:
         archive.add(wheel, arcname=f"some/folder/{wheel.name}")
+        archive.add(__file__, arcname=f"some/folder/._{wheel.name}")
     machine = Paths(charm=tmp_path / "no-charm", root=paths.root)
     assert install.install_engine(machine, bundle) == "0.9.0"
     assert machine.engine.resolve().name.startswith("bundle-")

@@ -13,6 +13,7 @@ import sys
 import tarfile
 import zipfile
 from configparser import ConfigParser
+from configparser import Error as ConfigParserError
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +30,8 @@ COMMANDS: Final = ("raftkvd", "raftkvctl")
 SYNC_TIMEOUT_S: Final = 900.0
 """It takes along whatever else waits for that disk."""
 _DIGEST_CHARS: Final = 12
+_NAME_PARTS: Final = 5
+"""Of a wheel's name, at least: distribution, version and three tags."""
 REMEDY: Final = "attach it again, or an empty file for the engine in the charm"
 
 
@@ -36,24 +39,48 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
     """Install the engine from the attached bundle, else from the charm; return its version.
 
     A placeholder (an empty resource) counts as not attached. Costs nothing when it is installed.
+
+    Raises:
+        NeedsOperator: it cannot be installed; the present one stays.
     """
     if bundle is not None and bundle.is_file() and bundle.stat().st_size > 0:
         digest = _hash_file(bundle)
         target = paths.engines / f"bundle-{digest}"
         if not is_complete(target):
-            unpacked = paths.engines / f".bundle-{digest}"
-            with demand_whole("the resource raftkv", REMEDY):
-                _unpack_bundle(bundle, unpacked)
-                _make_environment(unpacked, target)
-            shutil.rmtree(unpacked)
+            _install_bundle(bundle, target)
     else:
         digest = _hash_names(paths.wheelhouse)
         target = paths.engines / f"charm-{digest}"
         if not is_complete(target):
-            _make_environment(paths.wheelhouse, target)
+            _install_wheelhouse(paths.wheelhouse, target)
     _switch(paths, target)
     version: str = json.loads((target / COMPLETE_MARK).read_text())["version"]
     return version
+
+
+def _install_bundle(bundle: Path, target: Path) -> None:
+    """Install what an operator has attached, if it runs: any next start of the member would use it."""
+    unpacked = target.with_name(f".{target.name}")
+    try:
+        with demand_whole("the resource raftkv", REMEDY):
+            _unpack_bundle(bundle, unpacked)
+            version = _make_environment(unpacked, target)
+        host.run_program([str(target / "bin/raftkvd"), "--version"])
+        mark_complete(target, version)
+    except (host.ProgramFailed, ConfigParserError) as error:
+        reason = str(error).partition("\n")[0].replace(f"{target}/bin/", "")
+        raise NeedsOperator(f"the resource raftkv does not run ({reason}): {REMEDY}") from error
+    finally:
+        shutil.rmtree(unpacked, ignore_errors=True)
+        if not is_complete(target):
+            shutil.rmtree(target, ignore_errors=True)
+
+
+def _install_wheelhouse(wheelhouse: Path, target: Path) -> None:
+    try:
+        mark_complete(target, _make_environment(wheelhouse, target))
+    except host.ProgramFailed as error:  # a full disk, for instance
+        raise NeedsOperator(f"the engine cannot be installed: {error}") from error
 
 
 def is_complete(target: Path) -> bool:
@@ -99,13 +126,15 @@ def _unpack_bundle(bundle: Path, target: Path) -> None:
         for member in archive:
             name = Path(member.name).name
             source = archive.extractfile(member) if member.isfile() else None
-            if source is None or not name.endswith(".whl"):
+            # The tar of macOS adds a hidden file for each one.
+            if source is None or not name.endswith(".whl") or name.startswith("."):
                 continue
             with (target / name).open("wb") as stream:
                 shutil.copyfileobj(source, stream)
 
 
-def _make_environment(wheelhouse: Path, target: Path) -> None:
+def _make_environment(wheelhouse: Path, target: Path) -> str:
+    """Install the wheels that fit; return the engine's version."""
     wheels = choose_wheels(sorted(path.name for path in wheelhouse.glob("*.whl")))
     shutil.rmtree(target, ignore_errors=True)
     target.parent.mkdir(parents=True, exist_ok=True)
@@ -117,8 +146,7 @@ def _make_environment(wheelhouse: Path, target: Path) -> None:
             archive.extractall(packages)  # noqa: S202 - wheels are pinned by hash when packed
     _write_commands(target, packages)
     host.run_program([str(target / "bin/python"), "-m", "compileall", "-q", str(packages)])
-    version = next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
-    mark_complete(target, version)
+    return next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
 
 
 def _find_interpreter() -> str:
@@ -134,10 +162,12 @@ def choose_wheels(names: list[str]) -> list[str]:
     """Return the wheels that fit this interpreter and machine: one per distribution.
 
     Raises:
-        NeedsOperator: if a distribution has no wheel that fits.
+        NeedsOperator: if a wheel was renamed, or a distribution has none that fits.
     """
     chosen: dict[str, str] = {}
     for name in names:
+        if len(name.split("-")) < _NAME_PARTS:
+            raise NeedsOperator(f"the engine has a wheel without version or tags: {name}")
         distribution = name.split("-")[0].lower()
         if _fits(name):
             chosen[distribution] = name
