@@ -327,6 +327,24 @@ def test_an_engine_is_installed_without_network_and_switched_by_a_link(paths, tm
     assert first.is_dir(), "the version before stays"
 
 
+def test_an_engine_stays_while_a_member_runs_from_it(paths, tmp_path):
+    machine = Paths(charm=tmp_path / "charm", root=paths.root)
+    machine.wheelhouse.mkdir(parents=True)
+    write_wheel(machine.wheelhouse, "1", "print(flush=True); input()")
+    install.install_engine(machine, None)
+    first = machine.engine.resolve()
+    program = [machine.engine / "bin/raftkvd"]
+    with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as member:
+        member.stdout.readline()
+        for version in ("2", "3"):
+            write_wheel(machine.wheelhouse, version)
+            assert install.install_engine(machine, None) == version
+        assert first.is_dir()
+        member.communicate(b"\n")
+    install.install_engine(machine, None)
+    assert not first.exists()
+
+
 def test_an_attached_bundle_wins_over_the_wheels_of_the_charm(paths, tmp_path):
     wheel = write_wheel(tmp_path, "0.9.0")
     bundle = tmp_path / "bundle.tar.gz"

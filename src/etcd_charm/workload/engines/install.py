@@ -23,7 +23,7 @@ from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
 KEPT_VERSIONS: Final = 2
-"""The running one and the one before it, for a way back."""
+"""The newest one and the one before it, for a way back. One that is in use stays as well."""
 COMPLETE_MARK: Final = "complete"
 """Written last: a directory without it is a half-made one and is made again."""
 COMMANDS: Final = ("raftkvd", "raftkvctl")
@@ -215,7 +215,11 @@ def _write_commands(target: Path, packages: Path) -> None:
 
 
 def _switch(paths: Paths, target: Path) -> None:
-    """Point the link at a version in one step, and drop versions older than the one before."""
+    """Point the link at a version in one step, and drop versions older than the one before.
+
+    A member may wait for its restart while several versions come. It needs its own to write
+    snapshots, and for modules that it loads late.
+    """
     if not paths.engine.is_symlink() or paths.engine.resolve() != target.resolve():
         fresh = paths.engines / ".current"
         fresh.unlink(missing_ok=True)
@@ -230,4 +234,5 @@ def _switch(paths: Paths, target: Path) -> None:
     versions = [path for path in versions if not path.is_symlink()]
     versions.sort(key=lambda path: (path != target, -path.stat().st_mtime))
     for old in versions[KEPT_VERSIONS:]:
-        shutil.rmtree(old)
+        if not host.runs_from(old):
+            shutil.rmtree(old)

@@ -178,6 +178,16 @@ def _find_last_message(text: str) -> str:
     return " ".join(line.strip() for line in lines[first:])
 
 
+def runs_from(folder: Path) -> bool:
+    """Whether a process was started by the path of a program below a folder."""
+    prefix = os.fsencode(f"{folder}/")
+    for process in Path("/proc").iterdir():
+        with contextlib.suppress(OSError):  # it has ended
+            if process.name.isdigit() and (process / "cmdline").read_bytes().startswith(prefix):
+                return True
+    return False
+
+
 def list_addresses() -> frozenset[str]:
     """Return this machine's addresses; none if `ip` fails."""
     try:
