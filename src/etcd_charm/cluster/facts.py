@@ -317,6 +317,13 @@ class MemberView:
     """How far it has applied the log: the most caught-up member is the best heir."""
     is_full: bool = False
     """It has no room to write, so it may answer and yet be of no use to a quorum."""
+    is_cut_off: bool = False
+    """It answers, and cannot read through a quorum while another member can: it may lack writes."""
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether it answers and keeps up with the others. Lack of room is judged by itself."""
+        return self.is_reachable and (self.is_full or not self.is_cut_off)
 
 
 @frozen
@@ -380,7 +387,7 @@ class ClusterView:
 
     def find_heir(self) -> MemberView | None:
         """Return who is best to lead next: with room to write, and the most caught-up."""
-        others = [v for v in self.voters if v.is_reachable and v.member_id != self.leader_id]
+        others = [v for v in self.voters if v.takes_part and v.member_id != self.leader_id]
         return max(others, key=lambda v: (not v.is_full, v.applied_index, v.name), default=None)
 
     def list_full_without(self, own: MemberView, *, is_leaving: bool) -> tuple[str, ...]:
@@ -391,7 +398,7 @@ class ClusterView:
         if own.is_full or own.is_learner:
             return ()
         others = [voter for voter in self.voters if voter.member_id != own.member_id]
-        able = sum(voter.is_reachable and not voter.is_full for voter in others)
+        able = sum(voter.takes_part and not voter.is_full for voter in others)
         if able > len(others if is_leaving else self.voters) // 2:
             return ()
         return tuple(sorted(voter.name for voter in others if voter.is_full))

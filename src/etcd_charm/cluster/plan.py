@@ -167,7 +167,7 @@ def _add_chores(facts: Facts, plan: Plan) -> Plan:
     """
     if plan.steps or plan.blocked or plan.waiting is not None:
         return plan
-    is_member = facts.member is not None and facts.member.is_reachable
+    is_member = facts.member is not None and facts.member.takes_part
     if facts.engine.has_former_copy and is_member and are_others_healthy(facts):
         return replace(plan, steps=(DropFormerCopy(),))
     heir = choose_heir(facts)
@@ -205,7 +205,7 @@ def _add_watch(facts: Facts, plan: Plan) -> Plan:
     if has_leavers(facts, facts.view) or waits_for_leaver(facts):
         reason = plan.waiting.reason if plan.waiting else "a member is leaving"
         return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
-    if all(member.is_reachable for member in facts.view.members):
+    if all(member.takes_part for member in facts.view.members):
         return plan
     reason = plan.waiting.reason if plan.waiting else "a member does not answer"
     return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, WATCH_S))

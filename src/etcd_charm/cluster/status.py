@@ -2,10 +2,11 @@
 
 A wrong option, a missing step of the operator and a lost quorum are `blocked`. What ends by
 itself is `waiting`. `active` needs this unit's member to vote, a Raft leader, and every member of
-the list to answer: a cluster that lives on its reserve is not healthy.
+the list to take part: a cluster that lives on its reserve is not healthy.
 """
 
 import enum
+from collections.abc import Sequence
 
 from etcd_charm.cluster.ages import format_age
 from etcd_charm.cluster.facts import (
@@ -40,6 +41,7 @@ FENCED = (
     "takes no writes: a standby took over; remove this. The action alarm-disarm would let both take "
     "writes"
 )
+CUT_OFF = "cut off or far behind"
 NEXT_UNIT = {2: "a third", 4: "a fifth", 6: "a seventh"}
 VOTERS_LOST = "the units of all voting members are gone, and their data with them: run restore"
 
@@ -163,18 +165,25 @@ def _describe_cluster(view: ClusterView) -> Report:
         return Report(Level.BLOCKED, FENCED)
     if view.alarms:
         return Report(Level.BLOCKED, f"alarm {', '.join(view.alarms)}: see the action alarm-list")
-    silent = [
-        member.name or f"{member.member_id:x}" for member in view.voters if not member.is_reachable
-    ]
+    absent = [member for member in view.voters if not member.takes_part]
     voters = len(view.voters)
-    if silent:
+    if absent:
         return Report(
             Level.WAITING,
-            f"cluster is degraded: {voters - len(silent)} of {voters} members healthy, "
-            f"no answer from {', '.join(sorted(silent))}",
+            f"cluster is degraded: {voters - len(absent)} of {voters} members healthy, "
+            f"{describe_absent(absent)}",
         )
     noun = "member" if voters == 1 else "members"
     return Report(Level.ACTIVE, f"cluster is healthy with {voters} {noun}")
+
+
+def describe_absent(members: Sequence[MemberView]) -> str:
+    """Name members that take no part, and say how each is missed."""
+    answers = {one.name or f"{one.member_id:x}": one.is_reachable for one in members}
+    silent = sorted(name for name in answers if not answers[name])
+    parts = [f"no answer from {', '.join(silent)}"] if silent else []
+    parts += [f"{name} is {CUT_OFF}" for name in sorted(answers) if answers[name]]
+    return ", ".join(parts)
 
 
 def _describe_health(facts: Facts, view: ClusterView) -> Report:
@@ -189,7 +198,7 @@ def _describe_health(facts: Facts, view: ClusterView) -> Report:
     if health.level is Level.BLOCKED:
         return Report(Level.BLOCKED, f"{health.message}; {disks}")
     is_degraded = health.level is not Level.ACTIVE
-    able = sum(voter.is_reachable and voter.name not in members for voter in view.voters)
+    able = sum(voter.takes_part and voter.name not in members for voter in view.voters)
     if able > len(view.voters) // 2:
         text = f"{health.message}; {disks}" if is_degraded else f"cluster is degraded: {disks}"
         return Report(Level.WAITING, text)

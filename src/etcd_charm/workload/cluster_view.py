@@ -2,6 +2,7 @@
 
 A slow member is not a lost one. Who is dead takes no connection, which shows at once; whoever takes one
 has some seconds for each answer. Without a leader no quorum can answer, so none is asked then.
+Clients and members may use different networks, so a member that answers may yet be cut off.
 
 Each member is asked over one connection: on a busy machine the handshakes are what takes the time.
 """
@@ -91,6 +92,9 @@ def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
     announced = [member.client_urls[0] for member in best.members if member.client_urls]
     more = [url for url in announced if url not in said]
     said |= ask_all(more, lambda url: _ask_member(connect, url))
+    if best.is_current:  # the others may have been asked just before an election ended
+        early = [url for url, one in said.items() if one.status and not one.status.leader_id]
+        said |= ask_all(early, lambda url: _ask_member(connect, url))
     present = {url: said[url] for url in announced}
     answers = [one.status for one in present.values() if one.status is not None]
     leader = next((status.leader_id for status in answers if status.leader_id), 0)
@@ -99,7 +103,7 @@ def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
     names = {member.member_id: member.name for member in best.members}
     return ClusterView(
         cluster_id=answers[0].cluster_id if answers else 0,
-        members=tuple(_view_member(member, present) for member in best.members),
+        members=tuple(_view_member(member, present, best) for member in best.members),
         leader_id=MemberId(leader),
         has_quorum=best.is_current and bool(leader),
         version=min((status.version for status in answers), default=""),
@@ -219,7 +223,7 @@ def _describe_standby(said: Sequence[_Said]) -> _StandbyFields:
     return {"standby": view}
 
 
-def _view_member(member: Member, said: Mapping[str, _Said]) -> MemberView:
+def _view_member(member: Member, said: Mapping[str, _Said], best: _Said) -> MemberView:
     own = said[member.client_urls[0]] if member.client_urls else _Said()
     status = own.status
     is_itself = status is not None and status.member_id == member.member_id
@@ -231,6 +235,8 @@ def _view_member(member: Member, said: Mapping[str, _Said]) -> MemberView:
         is_learner=member.is_learner,
         is_reachable=is_itself,
         is_slow=status is None and bool(own.round_trip_ms),
+        # A learner of etcd reads through no quorum, however well it follows.
+        is_cut_off=is_itself and best.is_current and not (own.is_current or member.is_learner),
         applied_index=status.raft_applied_index if status is not None and is_itself else 0,
     )
 

@@ -14,7 +14,8 @@ from etcd_charm.workload import cluster_view, upkeep
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine.paths import Paths
 from kvclient import Client
-from tests.kit.servers import Cluster, free_ports
+from tests.kit.relayed_cluster import RelayedCluster
+from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for
 
 BUSY_S = 1.5
@@ -58,6 +59,23 @@ def test_who_hangs_is_told_from_who_is_dead(
     assert not view.has_quorum
     seen = {member.name: (member.is_reachable, member.is_slow) for member in view.members}
     assert seen == {"m0": (False, False), "m1": (False, True), "m2": (True, False)}
+
+
+@pytest.mark.parametrize("engine", ["raftkv", "etcd"])
+def test_a_member_that_only_clients_reach_is_cut_off(tmp_path: Path, engine: str) -> None:
+    if command_of(engine) is None:
+        pytest.skip(f"{engine} is not installed")
+
+    def list_absent() -> list[tuple[str, bool]] | None:
+        view = look(cluster)
+        absent = [(one.name, one.is_reachable) for one in view.members if not one.takes_part]
+        return absent if view.has_quorum else None
+
+    with RelayedCluster(engine, tmp_path) as cluster:
+        cluster.wait_published()
+        wait_for(lambda: list_absent() == [], 60, "all take part")
+        cluster.cut_off(cluster.members[0])
+        wait_for(lambda: list_absent() == [("m0", True)], 60, "it answers, and takes no part")
 
 
 @pytest.mark.parametrize("name", ["since", "at"])

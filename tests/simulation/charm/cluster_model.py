@@ -24,6 +24,8 @@ class Member:
     """Whether it speaks TLS to clients."""
     listens: frozenset[str] = frozenset()
     """Where it listens; empty while nobody cares, which stands for its announced address."""
+    is_cut_off: bool = False
+    """Clients reach it, and other members do not."""
 
     @property
     def client_url(self) -> str:
@@ -33,7 +35,8 @@ class Member:
     @property
     def is_found(self) -> bool:
         """Whether the others find it where it is announced."""
-        return self.is_running and (not self.listens or self.peer_url in self.listens)
+        is_there = not self.listens or self.peer_url in self.listens
+        return self.is_running and is_there and not self.is_cut_off
 
 
 @dataclass
@@ -70,7 +73,8 @@ class Cluster:
         return not self.has_auth or any(m.has_tls for m in members if m.is_running)
 
     def leader(self) -> MemberId:
-        running = [m.member_id for m in self.members.values() if m.is_running and not m.is_learner]
+        voters = [m for m in self.members.values() if not m.is_learner and not m.is_cut_off]
+        running = [m.member_id for m in voters if m.is_running]
         return min(running) if running and self.has_quorum() else NO_MEMBER
 
     def view(self) -> ClusterView:
@@ -82,6 +86,7 @@ class Cluster:
                 client_urls=(m.client_url,) if m.name else (),
                 is_learner=m.is_learner,
                 is_reachable=m.is_running,
+                is_cut_off=m.is_running and m.is_cut_off and self.has_quorum(),
             )
             for m in self.members.values()
         )

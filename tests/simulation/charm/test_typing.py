@@ -15,10 +15,17 @@ from unittest import mock
 import pytest
 
 from etcd_charm.cluster.members import leaving
+from etcd_charm.cluster.steps import RestartMember
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.planted import CarelessModel, ForgetfulModel
-from tests.simulation.charm.typist import LONG_S, choose_option, choose_parameters, choose_recovery
+from tests.simulation.charm.typist import (
+    LONG_S,
+    choose_absences,
+    choose_option,
+    choose_parameters,
+    choose_recovery,
+)
 from tests.simulation.charm.whole_machine import DAY_S
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.conftest import DECLARED
@@ -356,6 +363,39 @@ def test_two_units_that_are_removed_at_once_leave_a_majority_with_room(tmp_path:
             model.remove_unit(agent.actor.name)
         for _ in range(6):
             model.step()
+        correct_all(model)
+        judge(model)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 2))
+def test_nothing_that_is_typed_beside_a_member_that_is_cut_off_costs_the_quorum(
+    seed: int, tmp_path: Path
+) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=3) as model:
+        agents = list(model.agents.values())
+        apart = model.rng.choice(agents)
+        cluster = apart.actor.cluster
+        assert cluster is not None
+        member = cluster.members[apart.actor.member_id]
+        member.is_cut_off = True
+        apart.due.append("update_status")  # its watch sees to that
+        pass_hours(model)
+        assert all("is cut off" in agent.status.message for agent in agents), describe(model)
+        assert "is cut off" in model.app_status.message
+        others = [agent for agent in agents if agent is not apart]
+        for line in choose_absences(model.rng):
+            agent = model.rng.choice(others)
+            if line == "config":
+                model.configure("quota", "4G")
+            elif line == "remove-unit":
+                model.remove_unit(agent.actor.name)
+            elif not agent.actor.is_dying:
+                assert run_action(model, line, {}, agent), f"{line} is not refused"
+            for _ in range(12):
+                model.step()
+                assert cluster.has_quorum(), describe(model)
+        assert not any(isinstance(s, RestartMember) for a in others for s in a.machine.steps)
+        member.is_cut_off = False
         correct_all(model)
         judge(model)
 

@@ -91,6 +91,11 @@ def choose_recovery(model: WholeModel) -> tuple[str, dict[str, Any]]:
     return model.rng.choices(lines, weights=(3, 3, 1, 2))[0]
 
 
+def choose_absences(rng: random.Random) -> list[str]:
+    """Return some of the lines that take a member away for a while or for good, in any order."""
+    return rng.sample(["config", "remove-unit", "pause", "defrag"], 3)
+
+
 def _choose_value(model: WholeModel, name: str, kind: str) -> Any:
     rng = model.rng
     if name in ("path", "target"):

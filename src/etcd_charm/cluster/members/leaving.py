@@ -37,6 +37,7 @@ from etcd_charm.cluster.facts import (
     name_member,
     number_of,
 )
+from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import describe_hold
 from etcdwire.data_classes import frozen
 
@@ -144,6 +145,12 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
         return LeaveDecision(Farewell.STAY, own.member_id, reason=reason)
     survivors = _order_survivors(facts, view, own)
     helpers = tuple(url for voter in survivors for url in voter.client_urls)
+    if not own.is_learner and not keeps_quorum_without(view, own):
+        # The engine checks this too, but one that has just been handed the lead knows too little.
+        reason = (
+            "without this member the others that take part are no majority: see the action health"
+        )
+        return LeaveDecision(Farewell.RETRY, own.member_id, helpers=helpers, reason=reason)
     heir = NO_MEMBER
     if view.leader_id == own.member_id and survivors:
         heir = survivors[0].member_id
@@ -164,13 +171,18 @@ def describe_stay(facts: Facts) -> str:
 
 
 def _order_survivors(facts: Facts, view: ClusterView, own: MemberView) -> tuple[MemberView, ...]:
-    """Return the other voters that answer: first those with room, that stay, and have caught up."""
+    """Return the other voters that answer: first those that can write, that stay, and have caught up."""
     staying = {name_member(unit) for unit in facts.units_alive}
     others = [v for v in view.voters if v.is_reachable and v.member_id != own.member_id]
     return tuple(
         sorted(
             others,
-            key=lambda v: (v.is_full, v.name not in staying, -v.applied_index, v.name),
+            key=lambda v: (
+                v.is_full or v.is_cut_off,
+                v.name not in staying,
+                -v.applied_index,
+                v.name,
+            ),
         )
     )
 

@@ -299,7 +299,7 @@ def _is_named_by_us(unit: UnitName, member_name: str) -> bool:
 
 
 def keeps_quorum_without(view: ClusterView, leaver: MemberView) -> bool:
-    """Whether the voters that answer are a majority of the voters that remain."""
+    """Whether the voters that take part are a majority of the voters that remain."""
     remaining = [voter for voter in view.voters if voter.member_id != leaver.member_id]
-    reachable = sum(voter.is_reachable for voter in remaining)
+    reachable = sum(voter.takes_part for voter in remaining)
     return bool(remaining) and reachable > len(remaining) // 2

@@ -9,7 +9,7 @@ older than the wish (the simulation found both). A turn is also over when its ho
 No turn is needed for a restart that interrupts nobody.
 """
 
-from etcd_charm.cluster.facts import Facts, MemberView, Turn, number_of
+from etcd_charm.cluster.facts import Facts, MemberView, Turn, name_member, number_of
 from etcd_charm.cluster.interfaces.access import UNKNOWN, is_about_to_follow
 from etcd_charm.cluster.steps import RestartMember, Step, Waiting, WokenBy
 from etcdwire.data_classes import frozen
@@ -48,10 +48,14 @@ def decide_restart(facts: Facts) -> RestartDecision:
         # It shows no wish meanwhile: a member without room needs a turn to move to other storage.
         reason = f"waiting for room on the disk of {', '.join(full)} before it restarts"
         return RestartDecision(waiting=Waiting(reason, WokenBy.PEER))
+    if first := _list_urgent(facts):
+        # No wish here either: the holder of a turn would wait for a member that waits for the turn.
+        reason = f"waiting for {', '.join(first)} to restart first"
+        return RestartDecision(waiting=Waiting(reason, WokenBy.TIMER, UNHEALTHY_RETRY_S))
     if not holds_turn(facts):
         waiting = Waiting("waiting for its turn to restart", WokenBy.PEER)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
-    if not are_others_healthy(facts):
+    if not are_others_healthy(facts) and not _is_spare(facts):
         reason = "waiting for the other members before it restarts"
         waiting = Waiting(reason, WokenBy.TIMER, UNHEALTHY_RETRY_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
@@ -63,6 +67,24 @@ def _list_full(facts: Facts) -> tuple[str, ...]:
     if facts.view is None or facts.member is None:
         return ()
     return facts.view.list_full_without(facts.member, is_leaving=False)
+
+
+def _list_urgent(facts: Facts) -> list[str]:
+    """Return the units that go first: their members take no part, and a restart may mend that."""
+    if facts.view is None or facts.member is None or not facts.member.takes_part:
+        return []
+    absent = {voter.name for voter in facts.view.voters if not voter.takes_part}
+    wishing = (peer.unit for peer in facts.peers if peer.restart_wanted)
+    return [unit for unit in wishing if unit in facts.units_alive and name_member(unit) in absent]
+
+
+def _is_spare(facts: Facts) -> bool:
+    """Whether this member takes no part, and a majority does without it."""
+    if facts.view is None or facts.member is None or facts.member.takes_part:
+        return False
+    voters = facts.view.voters
+    able = sum(voter.takes_part and not voter.is_full for voter in voters)
+    return facts.view.has_quorum and able > len(voters) // 2
 
 
 def _awaits_quorum(facts: Facts) -> bool:
@@ -82,7 +104,7 @@ def is_alone(facts: Facts) -> bool:
 
 
 def are_others_healthy(facts: Facts) -> bool:
-    """Whether every other member votes and answers."""
+    """Whether every other member votes and takes part."""
     if facts.view is None or not facts.view.has_quorum:
         return False
     own = facts.member
@@ -94,7 +116,7 @@ def are_others_healthy(facts: Facts) -> bool:
 
 
 def _is_healthy(member: MemberView) -> bool:
-    return member.is_reachable and not member.is_learner
+    return member.takes_part and not member.is_learner
 
 
 def holds_turn(facts: Facts) -> bool:

@@ -119,6 +119,7 @@ class Actions:
         lines = []
         for member in facts.view.members if facts.view else ():
             word = "without room to write" if member.is_full else "healthy"
+            word = word if member.takes_part else status.CUT_OFF
             word = word if member.is_reachable else "unreachable"
             role = " (learner)" if member.is_learner else ""
             urls = ",".join(member.client_urls) or "no client address yet"

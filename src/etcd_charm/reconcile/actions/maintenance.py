@@ -64,6 +64,8 @@ class MaintenanceActions:
             silent = [name_of(m) for m in view.members if not m.is_reachable]
             if silent:
                 raise ActionRefused(f"{', '.join(silent)} does not answer: " + "; ".join(lines))
+            if apart := [m for m in view.members if not m.takes_part]:
+                raise ActionRefused(f"{status.describe_absent(apart)}: " + "; ".join(lines))
             before, after = self.context.workload.maintenance.defragment(member.client_urls[0])
             lines.append(f"{name_of(member)}: {format_size(before)} -> {format_size(after)}")
             event.log(lines[-1])
@@ -96,6 +98,8 @@ class MaintenanceActions:
         silent = [name_of(m) for m in view.members if not m.is_reachable]
         if silent:
             raise ActionRefused(f"{', '.join(silent)} does not answer, so not all can be compared")
+        if apart := [m for m in view.members if not m.takes_part]:
+            raise ActionRefused(f"{status.describe_absent(apart)}, so not all can be compared")
         members = self.context.workload.maintenance
         urls = {name_of(member): member.client_urls[0] for member in view.voters}
         for _ in range(HASH_TRIES):

@@ -12,7 +12,7 @@ from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
 from etcd_charm.cluster.members.rollout import are_others_healthy
 from etcd_charm.cluster.plan import UNUSABLE
-from etcd_charm.cluster.status import FENCED
+from etcd_charm.cluster.status import CUT_OFF, FENCED
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
@@ -73,6 +73,7 @@ class MemberActions:
     def _describe(member: MemberView, leader_id: int) -> dict[str, str]:
         role = "learner" if member.is_learner else "voter"
         state = "disk-full" if member.is_full else "healthy"
+        state = state if member.takes_part else "cut-off"
         return {
             "id": f"{member.member_id:x}",
             "name": member.name,
@@ -123,6 +124,8 @@ class MemberActions:
             raise ActionRefused(
                 f"{name_of(heir)} cannot lead: it does not vote, or does not answer"
             )
+        if not heir.takes_part:
+            raise ActionRefused(f"{name_of(heir)} cannot lead: it is {CUT_OFF}")
         if heir.is_full:
             raise ActionRefused(f"{name_of(heir)} cannot lead: it has no room to write")
         self.context.workload.hand_over(present.client_urls[0], heir.member_id)
@@ -200,10 +203,7 @@ class MemberActions:
         for _ in range(QUORUM_TRIES):
             _, facts = self.context.observe()
             view = facts.view
-            if (
-                view is not None
-                and sum(v.is_reachable for v in view.voters) > len(view.voters) // 2
-            ):
+            if view is not None and sum(v.takes_part for v in view.voters) > len(view.voters) // 2:
                 return ""
             self.context.workload.sleep(1.0)
         return "another member stopped at the same moment, and without both there is no quorum"

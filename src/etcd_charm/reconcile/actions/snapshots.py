@@ -64,7 +64,9 @@ V2_LEFT = (
 
 def _is_cut_off(facts: Facts) -> bool:
     """Whether this unit's member may lack acknowledged writes, as far as it sees the others."""
-    return facts.view is None or not facts.view.has_quorum
+    if facts.view is None or not facts.view.has_quorum:
+        return True
+    return facts.member is not None and facts.member.is_cut_off
 
 
 class SnapshotActions:

@@ -87,6 +87,8 @@ REBUILD_STEP: Final = "rebuild-step"
 RESTORE_STEP: Final = "restore-step"
 BAD_DISK: Final = "bad-disk"
 """`yes` while the disk of this unit's data takes no more."""
+CUT_OFF: Final = "cut-off"
+"""`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
 
