@@ -421,7 +421,7 @@ def test_a_cluster_that_ends_to_take_writes_gives_the_charm_a_hook(paths, author
 
     def say(text: str) -> None:
         """Say it until the script has looked twice."""
-        standing.write_text(text)
+        host.write_file(standing, text, mode=0o644)  # at once: a reader would mix two texts
         before = count_lines(asked)
         wait_for(lambda: count_lines(asked) >= before + 3, 60, "it looks")
 
