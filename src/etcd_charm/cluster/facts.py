@@ -214,6 +214,8 @@ class PeerUnit:
     """The restore that the unit takes part in, and how far it is: `a1b2 stopped`."""
     has_bad_disk: bool = False
     """Whether the disk of its data takes no more: it is full, or read-only."""
+    reached: frozenset[str] = frozenset()
+    """The URLs to which other members are about to move, and that take its connections."""
 
 
 class DataState(enum.Enum):
@@ -507,6 +509,8 @@ class Facts(ModelFacts):
     wanted: str = ""
     """Fingerprint of the configuration that the files on disk describe now."""
     view: ClusterView | None = None
+    reached: frozenset[str] = frozenset()
+    """What this unit has just reached: see `PeerUnit.reached`."""
     absent_since_s: tuple[tuple[MemberId, int], ...] = ()
     """When this unit first missed the units of these members in goal-state, seconds."""
     now_s: int = 0

@@ -27,6 +27,7 @@ from etcd_charm.cluster.members.membership import (
     decide_membership,
     has_leavers,
 )
+from etcd_charm.cluster.members.moving import is_unreached, list_moves
 from etcd_charm.cluster.members.preference import choose_heir
 from etcd_charm.cluster.members.rebuild import decide_rebuild
 from etcd_charm.cluster.members.restore import decide_restore
@@ -198,13 +199,16 @@ def _add_access(facts: Facts, plan: Plan) -> tuple[Plan, AccessDecision]:
 
 
 def _add_watch(facts: Facts, plan: Plan) -> Plan:
-    """Come back while a member leaves or does not answer: no event announces the end of that."""
+    """Come back while a member leaves, moves or does not answer: no event announces the end of that."""
     is_timed = plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER
     if is_timed or plan.blocked or facts.view is None:
         return plan
     if has_leavers(facts, facts.view) or waits_for_leaver(facts):
         reason = plan.waiting.reason if plan.waiting else "a member is leaving"
         return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
+    if list_moves(facts) - facts.reached or is_unreached(facts):
+        reason = plan.waiting.reason if plan.waiting else "a member moves to another address"
+        return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, WATCH_S))
     if all(member.takes_part for member in facts.view.members):
         return plan
     reason = plan.waiting.reason if plan.waiting else "a member does not answer"

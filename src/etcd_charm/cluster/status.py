@@ -23,6 +23,7 @@ from etcd_charm.cluster.facts import (
 )
 from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
+from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.steps import Plan
@@ -275,6 +276,8 @@ def list_notes(facts: Facts) -> tuple[str, ...]:
         notes.append(f"new authority not trusted yet by {', '.join(facts.trust_awaited)}")
     if facts.view is not None and facts.view.standby is not None:
         notes.append("takes no writes")
+    if is_unreached(facts):
+        notes.append(f"moves to {facts.peer_url} once another unit reaches it there")
     if is_zone_unknown(facts):
         notes.append(f"no unit in leader-zone {facts.settings.leader_zone}")
     if facts.serving_url.startswith("http://"):

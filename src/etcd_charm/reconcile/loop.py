@@ -19,6 +19,7 @@ from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState, name_membe
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
 from etcd_charm.cluster.members.leaving import must_take_part
+from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.members.restore import decide_outcome
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.steps import (
@@ -426,6 +427,8 @@ class Reconciler:
             now_s=int(time.time()),
             fresh_token=make_token(),
         )
+        if moves := list_moves(facts):
+            facts = replace(facts, reached=self._workload.list_reached(sorted(moves)))
         leaving = (peer.unit for peer in shown if peer.has_bad_disk)  # they vote to their end
         full = set(map(name_member, (*facts.bad_disks, *leaving)))
         return replace(facts, view=view.mark_full(full)) if view and full else facts

@@ -251,6 +251,11 @@ def ask_all(
         return dict(zip(questions, pool.map(ask, questions), strict=True))
 
 
+def list_reached(urls: Sequence[str]) -> frozenset[str]:
+    """Return the URLs that take a connection."""
+    return frozenset(url for url, took_ms in ask_all(urls, measure).items() if took_ms)
+
+
 def measure(url: str) -> int:
     """Return how long a connection to a member takes, in milliseconds rounded up; 0 for none."""
     parts = urlsplit(url)

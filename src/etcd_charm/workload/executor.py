@@ -49,7 +49,7 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
     UpdateMember,
 )
-from etcd_charm.workload import moves
+from etcd_charm.workload import cluster_view, moves
 from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.archives import service as archiving
 from etcd_charm.workload.backups import restoring, schedule, snapshots, v2_keys
@@ -511,6 +511,9 @@ class LocalWorkload(Workload):
 
     def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         return self._admin.read_lists(urls)
+
+    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
+        return cluster_view.list_reached(urls)
 
     def list_full(self, view: ClusterView) -> frozenset[str]:
         names = {v.client_urls[0]: v.name for v in view.voters if v.is_reachable}

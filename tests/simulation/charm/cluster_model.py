@@ -11,6 +11,13 @@ from dataclasses import dataclass, field
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, MemberId, MemberView
 
+CLOSED_PORT = 7001
+"""A firewall between the machines lets no connection through to it."""
+
+
+def is_closed(url: str) -> bool:
+    return url.endswith(f":{CLOSED_PORT}")
+
 
 @dataclass
 class Member:
@@ -36,7 +43,7 @@ class Member:
     def is_found(self) -> bool:
         """Whether the others find it where it is announced."""
         is_there = not self.listens or self.peer_url in self.listens
-        return self.is_running and is_there and not self.is_cut_off
+        return self.is_running and is_there and not (self.is_cut_off or is_closed(self.peer_url))
 
 
 @dataclass

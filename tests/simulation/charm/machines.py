@@ -1,7 +1,7 @@
 """The half of the world that units act on: what they see of each other, and what steps do."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 
 from etcd_charm.cluster.errors import Retry
@@ -28,6 +28,7 @@ from etcd_charm.cluster.members.leaving import (
     is_removal_known,
 )
 from etcd_charm.cluster.members.membership import decide_ghosts
+from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import (
@@ -53,7 +54,7 @@ from etcd_charm.cluster.steps import (
 )
 from tests.kit.charm_facts import make_facts
 from tests.simulation.charm.actors import AppBag, OpenHook, Unit
-from tests.simulation.charm.cluster_model import Cluster
+from tests.simulation.charm.cluster_model import Cluster, is_closed
 
 PLAIN = " in plain http"
 """Ends the fingerprint of a configuration without TLS for clients."""
@@ -219,7 +220,7 @@ class Machines:
         stands_by = app.restore is not None and (
             app.restore.unit != unit.name or unit.restore_state is RestoreState.READY
         )
-        return make_facts(
+        facts = make_facts(
             unit=unit.name,
             settings=self.settings,
             is_leader=self.leader == unit.name,
@@ -250,6 +251,13 @@ class Machines:
             now_s=self.now_s,
             fresh_token=f"token-{unit.name}-{self.hooks_run}",
         )
+        return replace(facts, reached=self.list_reached(list_moves(facts)))
+
+    def list_reached(self, urls: Collection[str]) -> frozenset[str]:
+        """Return the URLs at which a member listens, and that no firewall hides."""
+        members = (member for cluster in self.clusters for member in cluster.members.values())
+        places = {url for member in members if member.is_running for url in member.listens}
+        return frozenset(url for url in urls if url in places and not is_closed(url))
 
     # --- effects ---
 

@@ -18,12 +18,14 @@ from etcd_charm.cluster.members import leaving
 from etcd_charm.cluster.steps import RestartMember
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
+from tests.simulation.charm.cluster_model import CLOSED_PORT
 from tests.simulation.charm.planted import CarelessModel, ForgetfulModel
 from tests.simulation.charm.typist import (
     LONG_S,
     choose_absences,
     choose_option,
     choose_parameters,
+    choose_peer_port,
     choose_recovery,
 )
 from tests.simulation.charm.whole_machine import DAY_S
@@ -396,6 +398,22 @@ def test_nothing_that_is_typed_beside_a_member_that_is_cut_off_costs_the_quorum(
                 assert cluster.has_quorum(), describe(model)
         assert not any(isinstance(s, RestartMember) for a in others for s in a.machine.steps)
         member.is_cut_off = False
+        correct_all(model)
+        judge(model)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+def test_no_member_moves_behind_a_firewall(seed: int, tmp_path: Path) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=2 + seed % 2) as model:
+        cluster = model.staying[0].cluster
+        assert cluster is not None
+        for port in (choose_peer_port(model.rng), choose_peer_port(model.rng), CLOSED_PORT):
+            model.configure("management_port", port)
+            for _ in range(40):
+                model.step()
+                assert cluster.has_quorum(), describe(model)
+        for agent in model.agents.values():
+            assert f":{CLOSED_PORT} once another unit reaches it" in agent.status.message
         correct_all(model)
         judge(model)
 

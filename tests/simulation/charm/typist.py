@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Any
 
+from tests.simulation.charm.cluster_model import CLOSED_PORT
 from tests.unit.etcd_charm.conftest import DECLARED
 
 if TYPE_CHECKING:
@@ -89,6 +90,11 @@ def choose_recovery(model: WholeModel) -> tuple[str, dict[str, Any]]:
         ("rebuild-cluster", {"confirm": model.app_bag.get("cluster-id", "none")}),
     ]
     return model.rng.choices(lines, weights=(3, 3, 1, 2))[0]
+
+
+def choose_peer_port(rng: random.Random) -> int | None:
+    """Return a value of `management_port`, which a firewall may not let through."""
+    return rng.choice([CLOSED_PORT, CLOSED_PORT, 3380, None])
 
 
 def choose_absences(rng: random.Random) -> list[str]:

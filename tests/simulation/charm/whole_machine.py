@@ -159,6 +159,9 @@ class WholeMachine(FakeEngine):
             self.model.check_spared(self.actor, is_leaving=True)
         cluster.remove(leaver)
 
+    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
+        return self.model.list_reached(urls)
+
     def list_full(self, view: ClusterView) -> frozenset[str]:
         return self.model.list_full()
 

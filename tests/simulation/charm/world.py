@@ -355,6 +355,7 @@ class World(Machines):
             restore_step=restore.describe_step(facts),
             rotation_step=rotation.describe_step(facts),
             rebuild_step=rebuild.describe_step(facts),
+            reached=facts.reached,
         )
         nonce = unit.nonce
         if any(isinstance(step, MEMBERSHIP_STEPS) for step in done):

@@ -353,6 +353,9 @@ class FakeEngine:
     def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         return {url: frozenset(self._cluster.members) for url in urls}
 
+    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
+        return frozenset(urls)
+
     def list_full(self, view: ClusterView) -> frozenset[str]:
         return frozenset(self.full_members)
 

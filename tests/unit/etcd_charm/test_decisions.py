@@ -138,9 +138,19 @@ def test_a_list_without_quorum_proves_nothing():
     assert plan.waiting.woken_by is WokenBy.TIMER
 
 
-def test_a_new_address_is_announced():
-    moved = view(member(0, peer_urls=("https://10.9.9.9:2380",)), member(1))
-    assert decide(facts(1, view=moved)).steps == (UpdateMember(MemberId(100), url(0)),)
+def test_a_new_address_is_announced_once_another_unit_has_reached_it():
+    known = facts(1, view=view(member(0, peer_urls=("https://10.9.9.9:2380",)), member(1)))
+    plan = decide(known)
+    assert (plan.steps, plan.waiting.woken_by) == ((), WokenBy.TIMER)
+    peers = (dataclasses.replace(known.peers[0], reached=frozenset({url(0)})),)
+    plan = decide(dataclasses.replace(known, peers=peers))
+    assert plan.steps == (UpdateMember(MemberId(100), url(0)),)
+
+
+def test_a_member_that_has_lost_its_former_address_waits_for_nobody():
+    moved = member(0, peer_urls=("https://10.9.9.9:2380",), is_cut_off=True)
+    plan = decide(facts(1, 2, view=view(moved, member(1), member(2))))
+    assert plan.steps == (UpdateMember(MemberId(100), url(0)),)
 
 
 def test_nobody_founds_while_a_peer_has_a_member():

@@ -136,6 +136,8 @@ def test_nobody_is_told_a_new_port_before_the_engine_listens_there():
     moved = "https://10.0.0.0:3380"
     engine = EngineFacts(is_running=True, data=DataState.OURS, started_with="old")
     known = facts(1, engine=engine, wanted="new", peer_url=moved, view=view(member(0), member(1)))
+    peers = (dataclasses.replace(known.peers[0], reached=frozenset({moved})),)
+    known = dataclasses.replace(known, peers=peers)
     assert not is_listening(known)
     assert not any(isinstance(step, UpdateMember) for step in decide(known).steps)
     restarted = dataclasses.replace(engine, started_with="new")

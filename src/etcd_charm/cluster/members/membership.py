@@ -12,6 +12,7 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
+from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.rebuild import describe_hold
 from etcd_charm.cluster.steps import (
     AddLearner,
@@ -203,7 +204,7 @@ def is_listening(facts: Facts) -> bool:
 
 
 def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
-    if facts.peer_url not in member.peer_urls and is_listening(facts):
+    if facts.peer_url not in member.peer_urls and is_listening(facts) and not is_unreached(facts):
         return Plan(
             steps=(UpdateMember(member.member_id, facts.peer_url),),
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),

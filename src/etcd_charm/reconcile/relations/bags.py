@@ -89,6 +89,7 @@ BAD_DISK: Final = "bad-disk"
 """`yes` while the disk of this unit's data takes no more."""
 CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
+REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
 
@@ -294,6 +295,7 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         rotation_step=bag.get(ROTATION_STEP, ""),
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
+        reached=frozenset(bag.get(REACHED, "").split()),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         zone=bag.get(ZONE, ""),
     )

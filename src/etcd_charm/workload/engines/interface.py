@@ -481,6 +481,9 @@ class Workload(OptionsHere, Protocol):
     def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         """Return the member list as each survivor has applied it."""
 
+    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
+        """Return the URLs that take a connection from this machine."""
+
     def list_full(self, view: ClusterView) -> frozenset[str]:
         """Return the names of the members that say that their disk has refused a write."""
 

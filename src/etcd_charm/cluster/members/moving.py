@@ -1,0 +1,40 @@
+"""A member announces a new address or port only after another unit has reached it there.
+
+Only a quorum changes the member list. Members that are listed behind a firewall have none, so no
+option could bring them back. Connections to the former place stand until the next restart, so the
+first member that moves shows nothing of it either.
+
+Each unit therefore tries where the others are about to move to, and shows what it has reached.
+"""
+
+from etcd_charm.cluster.facts import Facts, name_member
+
+
+def list_moves(facts: Facts) -> frozenset[str]:
+    """Return the URLs that other units show, and that their members are not listed with yet."""
+    members = facts.view.members if facts.view else ()
+    listed = {member.name: member.peer_urls for member in members}
+    return frozenset(
+        peer.peer_url
+        for peer in facts.peers
+        if peer.unit in facts.units_alive
+        and peer.peer_url
+        and peer.peer_url not in listed.get(name_member(peer.unit), (peer.peer_url,))
+    )
+
+
+def is_unreached(facts: Facts) -> bool:
+    """Whether this member stays where it is listed, because no other unit has reached its new place.
+
+    One that takes no part where it is has nothing to lose.
+    """
+    own = facts.member
+    if facts.view is None or own is None or not own.takes_part or facts.peer_url in own.peer_urls:
+        return False
+    present = {member.name for member in facts.view.members if member.takes_part}
+    others = [
+        peer
+        for peer in facts.peers
+        if peer.unit in facts.units_alive and name_member(peer.unit) in present
+    ]
+    return bool(others) and not any(facts.peer_url in peer.reached for peer in others)
