@@ -16,10 +16,12 @@ understands less than the cluster agreed on is refused. Frames of
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import json
 import logging
 import re
+import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -43,6 +45,9 @@ URLS_MAX: Final = 4
 RECONNECT_FIRST_S: Final = 0.05
 RECONNECT_MAX_S: Final = 1.0
 CONNECT_TIMEOUT_S: Final = 3.0
+UNACKNOWLEDGED_MS: Final = 10_000
+"""The kernel gives a connection up that takes no bytes for so long. TCP alone waits twice as long
+before each attempt, up to two minutes: a partition would last for as much longer."""
 UNSENT_BYTES_MAX: Final = 64 << 20
 """Beyond it messages to a peer that does not read are dropped: Raft sends them again."""
 _LOG: Final = logging.getLogger("raftkv.peers")
@@ -128,6 +133,13 @@ def hello(kind: str, host: PeerHost, to: MemberId, more: dict[str, Any] | None =
         **(more or {}),
     }
     return MAGIC + json.dumps(line).encode() + b"\n"
+
+
+def limit_unacknowledged(transport: asyncio.BaseTransport) -> None:
+    """Apply ``UNACKNOWLEDGED_MS``, where the system can."""
+    with contextlib.suppress(AttributeError, OSError):  # not Linux; or closed already
+        raw = transport.get_extra_info("socket")
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
 
 
 class PeerLink(asyncio.Protocol):
@@ -232,6 +244,7 @@ class PeerLink(asyncio.Protocol):
         self._transport = transport
         self._is_accepted = False
         self._answer = b""
+        limit_unacknowledged(transport)
         # The way may have broken behind the handshake: TCP would wait for a quarter of an hour.
         self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._give_up)
         own = self._host.peer_member(self._host.member_id)
