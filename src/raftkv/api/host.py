@@ -364,6 +364,7 @@ _CHANGE_REFUSALS: dict[str, ApiError] = {
     "too many learners": errors.TOO_MANY_LEARNERS,
     "last voter": errors.MEMBER_NOT_ENOUGH_STARTED,
     "another change is in flight": errors.UNHEALTHY_CLUSTER,
+    "the voters that answer would be no quorum": errors.UNHEALTHY_CLUSTER,
     "a name or URL is too long": errors.BAD_MEMBER_URLS,
 }
 

@@ -35,6 +35,8 @@ class RaftSettings:
     """The same limit in bytes, for clusters with large values."""
     newcomer_ticks: int = 6000
     """A new voter that never came is dropped after this long (10 minutes of etcd's ticks)."""
+    guards_quorum: bool = False
+    """Whether a leader refuses a change of voters after which those that it hears are no quorum."""
     hold_entries: int = 500_000
     """The log in memory keeps growing up to this for a follower that is fetching what it lacks, or
     that a snapshot is on its way to."""

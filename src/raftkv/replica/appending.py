@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import zlib
 
+from raftkv.raft.quorum import has_quorum
 from raftkv.raft.roles.leader import Leader
+from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.batch import decode_commands, decode_header
 from raftkv.replica.effects import Rejection
 from raftkv.replica.members.membership import (
@@ -26,7 +28,7 @@ _OVERLOADED: Refusal = (Rejection.OVERLOADED, "")
 
 
 def append_batch(
-    role: object, membership: MembershipTable, kind: EntryKind, data: bytes
+    role: object, membership: MembershipTable, kind: EntryKind, data: bytes, settings: RaftSettings
 ) -> Refusal | None:
     """Append entry data as leader; return the reason when it is refused.
 
@@ -41,6 +43,8 @@ def append_batch(
         return None
     change = _decode_only_change(data)
     refusal = _find_change_refusal(role, membership, change)
+    if refusal is None and settings.guards_quorum and _costs_quorum(role, membership, change):
+        refusal = ChangeRefusal.COSTS_QUORUM
     if refusal is not None:
         return Rejection.INVALID_CHANGE, refusal.value
     index = role.append(kind, data, zlib.crc32(data))
@@ -52,6 +56,24 @@ def append_batch(
 def _decode_only_change(data: bytes) -> MembershipChange:
     _, _, _, count = decode_header(data)
     return decode_change(decode_commands(data, count)[0])
+
+
+def _costs_quorum(role: Leader, membership: MembershipTable, change: MembershipChange) -> bool:
+    """Whether the voters that answer this leader would be no quorum after a change.
+
+    The member that was asked may know less: the connection to a lost machine stands for a while.
+    """
+    voters, member_id = membership.view.voters, change.member.member_id
+    silent = {
+        other
+        for other, one in role.progress.items()
+        if not ((one.is_active or one.was_active) and (one.match or one.has_answered))
+    }
+    if change.kind is MembershipChangeKind.REMOVE and member_id in voters:
+        return not has_quorum(sorted(voters - {member_id}), voters - silent)
+    if change.kind is MembershipChangeKind.ADD_VOTER and len(voters) > 1:
+        return not has_quorum([*voters, member_id], voters - silent)
+    return False
 
 
 def _find_change_refusal(

@@ -408,7 +408,7 @@ class Replica(ReplicaViews):
         self._proposals.add(sequence, batch)
 
     def _append(self, kind: EntryKind, data: bytes) -> Refusal | None:
-        return append_batch(self._core.role, self._applier.membership, kind, data)
+        return append_batch(self._core.role, self._applier.membership, kind, data, self._settings)
 
     def _receive_forward(self, sender: MemberId, message: Forward) -> None:
         refusal = self._append(message.kind, message.data)

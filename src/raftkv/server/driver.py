@@ -681,6 +681,7 @@ def _make_replica(config: Config, opened: Opened) -> Replica:
         election_ticks=config.election_ticks,
         retain_entries=min(config.snapshot_count, 5000),
         newcomer_ticks=config.newcomer_timeout_s * 1000 // config.heartbeat_ms,
+        guards_quorum=config.strict_reconfig,
     )
     seed = random.SystemRandom().getrandbits(64)
     return Replica(settings, opened.boot, opened.machine, seed, config.election_ms)

@@ -85,6 +85,7 @@ class Cluster:
             hold_bytes=world.choose([2000, 1 << 20]),
             proposal_ticks=world.between(15, 60),
             newcomer_ticks=world.choose([20, 200, 2000]),
+            guards_quorum=world.seed % 4 == 3,
         )
 
     # ---- running ---------------------------------------------------------------------
