@@ -283,6 +283,8 @@ class EngineFacts:
     data: DataState = DataState.NEW
     started_with: str = ""
     """Fingerprint of the configuration that the running engine was started with."""
+    first_urls: frozenset[str] = frozenset()
+    """The peer URLs of all members as they were at its first start, until it has served."""
     founded_token: str = ""
     """Token of the cluster that was founded on this machine; survives the loss of the data."""
     has_left: bool = False

@@ -132,7 +132,8 @@ def describe(facts: Facts, plan: Plan) -> Report:
         own = "" if facts.member.is_reachable else facts.engine.start_progress
         return Report(health.level, f"{own}; {health.message}") if own else health
     if facts.member.is_learner:
-        return Report(Level.WAITING, _describe_learner(facts.member, view))
+        own = "" if facts.member.is_reachable else facts.engine.start_progress
+        return Report(Level.WAITING, own or _describe_learner(facts.member, view))
     if view.standby is not None and view.standby.phase == "copying":
         return describe_standby(view.standby, "")  # it serves no reads either
     prefix = "(leader) " if facts.is_leader else ""

@@ -281,6 +281,7 @@ class LocalWorkload(Workload):
             expires_in_days=self._keys.read_days_left(dt.datetime.now(dt.timezone.utc)),
             data=self._data.read_state(token, storage),
             started_with=memory.started_with,
+            first_urls=memory.first_start.urls if memory.first_start else frozenset(),
             founded_token=memory.founded_token,
             has_left=memory.has_left,
             restore_id=memory.restore.restore_id if memory.restore else "",

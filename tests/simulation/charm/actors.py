@@ -85,6 +85,8 @@ class Unit:
     """The cluster that the restore replaces."""
     is_paused: bool = False
     started_with: str = ""
+    first_urls: frozenset[str] = frozenset()
+    """Where a joiner asks for the cluster, until it has got in."""
     has_left: bool = False
     absences: tuple[tuple[MemberId, int], ...] = ()
     wanted: str = "config-1"

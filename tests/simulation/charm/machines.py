@@ -54,7 +54,7 @@ from etcd_charm.cluster.steps import (
 )
 from tests.kit.charm_facts import make_facts
 from tests.simulation.charm.actors import AppBag, OpenHook, Unit
-from tests.simulation.charm.cluster_model import Cluster, is_closed
+from tests.simulation.charm.cluster_model import Cluster, Member, is_closed
 
 PLAIN = " in plain http"
 """Ends the fingerprint of a configuration without TLS for clients."""
@@ -195,6 +195,7 @@ class Machines:
             client_url=own.client_url if own else "",
             data=data,
             started_with=unit.started_with,
+            first_urls=unit.first_urls,
             founded_token=unit.founded_token,
             has_left=unit.has_left,
             is_locked=unit.is_running and unit.cluster is not None and not unit.cluster.lets_in(),
@@ -399,10 +400,16 @@ class Machines:
         assert not mine[0].name, "a member that has run never starts on empty data"
         unit.cluster, unit.member_id = cluster, mine[0].member_id
         unit.data_token = self.app.claim.token if self.app.claim else ""
-        unit.started_with = self.describe_wanted(unit, self.app)
-        mine[0].name = name_member(unit.name)
-        mine[0].is_running = True
-        self._listen(unit)
+        named = (member.peer_url for member in cluster.members.values() if member.name)
+        unit.first_urls = frozenset((*named, unit.peer_url))
+        self._start(unit)
+
+    def _join(self, unit: Unit, member: Member) -> None:
+        """A new engine asks where its first start says, and has to be reached where it is listed."""
+        is_found = unit.peer_url == member.peer_url and not is_closed(member.peer_url)
+        if not is_found or not self.list_reached(unit.first_urls):
+            raise Retry("cannot join the cluster")
+        member.name, unit.first_urls = name_member(unit.name), frozenset()
 
     def _start(self, unit: Unit) -> None:
         assert unit.cluster is not None
@@ -413,6 +420,8 @@ class Machines:
             ]
             assert not beside, f"{unit.name} starts with its former members, beside {beside}"
         if member is not None:
+            if not member.name:
+                self._join(unit, member)
             member.is_running = True
             unit.started_with = self.describe_wanted(unit, self.app)
             self._listen(unit)

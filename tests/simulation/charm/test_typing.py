@@ -418,6 +418,21 @@ def test_no_member_moves_behind_a_firewall(seed: int, tmp_path: Path) -> None:
         judge(model)
 
 
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
+    seed: int, tmp_path: Path
+) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=1) as model:
+        model.configure("management_port", CLOSED_PORT)
+        for _ in range(2):
+            model.add_unit()
+            for _ in range(model.rng.randrange(20, 60)):
+                model.step()
+            model.configure("management_port", choose_peer_port(model.rng))
+        correct_all(model)
+        judge(model)
+
+
 @pytest.mark.parametrize("trouble", ["no timer fired", "removed"])
 def test_a_unit_that_stays_has_the_snapshot_of_the_day(tmp_path: Path, trouble: str) -> None:
     with begin_story(3, tmp_path, WholeModel, units=3) as model:

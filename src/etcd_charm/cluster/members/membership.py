@@ -22,6 +22,7 @@ from etcd_charm.cluster.steps import (
     SetDataAside,
     StartJoiner,
     StartMember,
+    StopMember,
     UpdateMember,
     Waiting,
     WokenBy,
@@ -55,11 +56,29 @@ def decide_join(facts: Facts) -> Plan:
         return _enter(facts, view)
     if member.name:
         return _replace_lost(member)
+    return _start_entered(facts, member)
+
+
+def _start_entered(facts: Facts, member: MemberView) -> Plan:
+    """Start a member that is on the list and has never served, with the list as it is now."""
+    stop = (StopMember(),) if facts.engine.is_running and _has_outdated_list(facts, member) else ()
     moves = () if facts.peer_url in member.peer_urls else _announce(member, facts)
     return Plan(
-        steps=(*moves, StartJoiner()),
+        steps=(*stop, *moves, StartJoiner()),
         waiting=Waiting("joining as a learner", WokenBy.TIMER, PROMOTE_SOON_S),
     )
+
+
+def _has_outdated_list(facts: Facts, member: MemberView) -> bool:
+    """Whether a member has not joined yet, and the list has changed since its first start.
+
+    It would ask at the former addresses for ever. etcd also refuses a list that is not the present one.
+    """
+    view, first = facts.view, facts.engine.first_urls
+    if view is None or not view.has_quorum or member.name or not first:
+        return False
+    others = {url for other in view.members if other.name for url in other.peer_urls}
+    return facts.peer_url not in member.peer_urls or first != others | {facts.peer_url}
 
 
 def _say_awaited(facts: Facts) -> str:
@@ -112,8 +131,8 @@ def _enter(facts: Facts, view: ClusterView) -> Plan:
 def _find_lone_mover(facts: Facts, view: ClusterView) -> str:
     """Return the unit of the only member, if the list has it at another address than it shows.
 
-    Adopted data has the address of its former machine. A joiner keeps the addresses of its first
-    start, and would ask there for ever. A unit that leaves announces none any more.
+    Adopted data has the address of its former machine, where a joiner would ask in vain. A unit that
+    leaves announces none any more.
     """
     if len(view.members) != 1:
         return ""
@@ -161,6 +180,9 @@ def decide_diverged(facts: Facts) -> Plan:
 
 def decide_membership(facts: Facts) -> Plan:
     """Decide for a unit with its own data: start it, then at most one change to the list."""
+    member = facts.member
+    if member is not None and _has_outdated_list(facts, member):
+        return _start_entered(facts, member)
     if not facts.engine.is_running:
         return _decide_stopped(facts)
     view = facts.view
@@ -169,7 +191,6 @@ def decide_membership(facts: Facts) -> Plan:
             return Plan(blocked=LOCKED)
         reason = facts.engine.start_progress or "waiting for the cluster to answer with a quorum"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
-    member = facts.member
     if member is None:
         return _decide_removed()
     return _decide_own_change(facts, member) or _decide_for_others(facts, view)
@@ -204,7 +225,10 @@ def is_listening(facts: Facts) -> bool:
 
 
 def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
-    if facts.peer_url not in member.peer_urls and is_listening(facts) and not is_unreached(facts):
+    is_moving = facts.peer_url not in member.peer_urls
+    if is_moving and not is_listening(facts):
+        return None  # a learner too restarts first: where it is listed, it may never catch up
+    if is_moving and not is_unreached(facts):
         return Plan(
             steps=(UpdateMember(member.member_id, facts.peer_url),),
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),

@@ -55,7 +55,7 @@ def decide_restart(facts: Facts) -> RestartDecision:
     if not holds_turn(facts):
         waiting = Waiting("waiting for its turn to restart", WokenBy.PEER)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
-    if not are_others_healthy(facts) and not _is_spare(facts):
+    if not (are_others_healthy(facts) or _is_spare(facts) or _is_sought(facts)):
         reason = "waiting for the other members before it restarts"
         waiting = Waiting(reason, WokenBy.TIMER, UNHEALTHY_RETRY_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
@@ -85,6 +85,14 @@ def _is_spare(facts: Facts) -> bool:
     voters = facts.view.voters
     able = sum(voter.takes_part and not voter.is_full for voter in voters)
     return facts.view.has_quorum and able > len(voters) // 2
+
+
+def _is_sought(facts: Facts) -> bool:
+    """Whether this is the only voter, and has to move before a member that never ran may find it."""
+    view, own = facts.view, facts.member
+    if view is None or own is None or facts.peer_url in own.peer_urls:
+        return False
+    return view.voters == (own,) and not any(learner.name for learner in view.learners)
 
 
 def _awaits_quorum(facts: Facts) -> bool:

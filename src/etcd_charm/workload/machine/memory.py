@@ -24,6 +24,11 @@ class FirstStart:
     initial_cluster: str
     state: str
 
+    @property
+    def urls(self) -> frozenset[str]:
+        """The peer URLs that it names."""
+        return frozenset(pair.partition("=")[2] for pair in self.initial_cluster.split(","))
+
 
 @frozen
 class RestoreMemory:
