@@ -128,11 +128,11 @@ def describe(facts: Facts, plan: Plan) -> Report:
     if view.standby is not None and view.standby.phase == "retired":
         return describe_standby(view.standby, "")
     health = _describe_health(facts, view)
+    own = "" if facts.member.is_reachable else facts.engine.start_progress
+    own = own or _describe_move(facts)
     if health.level is not Level.ACTIVE:
-        own = "" if facts.member.is_reachable else facts.engine.start_progress
         return Report(health.level, f"{own}; {health.message}") if own else health
     if facts.member.is_learner:
-        own = "" if facts.member.is_reachable else facts.engine.start_progress
         return Report(Level.WAITING, own or _describe_learner(facts.member, view))
     if view.standby is not None and view.standby.phase == "copying":
         return describe_standby(view.standby, "")  # it serves no reads either
@@ -249,6 +249,12 @@ def _describe_learner(member: MemberView, view: ClusterView) -> str:
     return f"catching up as a learner: {member.applied_index * 100 // furthest} %"
 
 
+def _describe_move(facts: Facts) -> str:
+    if not is_unreached(facts):
+        return ""
+    return f"moves to {facts.peer_url} once another unit reaches it there"
+
+
 def _describe_bad_disk(disk: Disk) -> str:
     if disk.is_read_only:
         return "the disk of the data is read-only: see dmesg on the machine"
@@ -277,8 +283,8 @@ def list_notes(facts: Facts) -> tuple[str, ...]:
         notes.append(f"new authority not trusted yet by {', '.join(facts.trust_awaited)}")
     if facts.view is not None and facts.view.standby is not None:
         notes.append("takes no writes")
-    if is_unreached(facts):
-        notes.append(f"moves to {facts.peer_url} once another unit reaches it there")
+    if move := _describe_move(facts):
+        notes.append(move)
     if is_zone_unknown(facts):
         notes.append(f"no unit in leader-zone {facts.settings.leader_zone}")
     if facts.serving_url.startswith("http://"):

@@ -412,6 +412,14 @@ def test_no_member_moves_behind_a_firewall(seed: int, tmp_path: Path) -> None:
             for _ in range(40):
                 model.step()
                 assert cluster.has_quorum(), describe(model)
+        for member in cluster.members.values():
+            member.is_cut_off = True
+            for _ in range(12):
+                model.step()
+            member.is_cut_off = False
+            for _ in range(12):
+                model.step()
+            assert member.is_found, describe(model)
         for agent in model.agents.values():
             assert f":{CLOSED_PORT} once another unit reaches it" in agent.status.message
         correct_all(model)

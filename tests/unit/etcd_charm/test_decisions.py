@@ -147,9 +147,17 @@ def test_a_new_address_is_announced_once_another_unit_has_reached_it():
     assert plan.steps == (UpdateMember(MemberId(100), url(0)),)
 
 
-def test_a_member_that_has_lost_its_former_address_waits_for_nobody():
-    moved = member(0, peer_urls=("https://10.9.9.9:2380",), is_cut_off=True)
-    plan = decide(facts(1, 2, view=view(moved, member(1), member(2))))
+@pytest.mark.parametrize("trouble", [{"is_cut_off": True}, {"is_reachable": False}])
+@pytest.mark.parametrize("absent", [0, 1])
+def test_a_member_that_is_missed_for_a_moment_is_no_reason_to_move(absent, trouble):
+    members = [member(0, peer_urls=("https://10.9.9.9:2380",)), member(1)]
+    members[absent] = dataclasses.replace(members[absent], **trouble)
+    known = facts(1, view=view(*members))
+    plan = decide(known)
+    assert plan.steps == ()
+    assert describe(known, plan).message.startswith(f"moves to {url(0)} once another unit")
+    peers = (dataclasses.replace(known.peers[0], reached=frozenset({url(0)})),)
+    plan = decide(dataclasses.replace(known, peers=peers))
     assert plan.steps == (UpdateMember(MemberId(100), url(0)),)
 
 

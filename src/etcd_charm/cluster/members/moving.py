@@ -26,12 +26,13 @@ def list_moves(facts: Facts) -> frozenset[str]:
 def is_unreached(facts: Facts) -> bool:
     """Whether this member stays where it is listed, because no other unit has reached its new place.
 
-    One that takes no part where it is has nothing to lose.
+    That holds as well while this member or another voter takes no part: it may be back in a moment.
+    A learner that takes none may be waiting for this very move.
     """
     own = facts.member
-    if facts.view is None or own is None or not own.takes_part or facts.peer_url in own.peer_urls:
+    if facts.view is None or own is None or facts.peer_url in own.peer_urls:
         return False
-    present = {member.name for member in facts.view.members if member.takes_part}
+    present = {one.name for one in facts.view.members if one.takes_part or not one.is_learner}
     others = [
         peer
         for peer in facts.peers
