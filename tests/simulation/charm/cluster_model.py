@@ -9,7 +9,7 @@ change without a quorum, a removal after which the started voters would be no ma
 from dataclasses import dataclass, field
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, MemberId, MemberView
+from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, MemberId, MemberView, host_of
 
 CLOSED_PORT = 7001
 """A firewall between the machines lets no connection through to it."""
@@ -36,7 +36,7 @@ class Member:
 
     @property
     def client_url(self) -> str:
-        url = self.peer_url.replace("2380", "2379")
+        url = f"{host_of(self.peer_url)}:2379"
         return url if self.has_tls else url.replace("https", "http")
 
     @property

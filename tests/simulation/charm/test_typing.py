@@ -6,7 +6,7 @@ CHARM_SEED=n replays one story; TYPING_SEEDS=n tells more of them.
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -55,6 +55,14 @@ def settle(model: WholeModel) -> None:
             return
         if not model.step():
             return
+
+
+def step_until(model: WholeModel, is_reached: Callable[[], bool]) -> None:
+    for _ in range(CALM_STEPS):
+        if is_reached():
+            return
+        model.step()
+    raise Fault(f"it does not come about\n{describe(model)}")
 
 
 def run_action(model: WholeModel, name: str, params: dict[str, Any], agent: Agent) -> str:
@@ -431,12 +439,19 @@ def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
     seed: int, tmp_path: Path
 ) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=1) as model:
+        cluster = model.staying[0].cluster
+        assert cluster is not None
         model.configure("management_port", CLOSED_PORT)
-        for _ in range(2):
+        step_until(model, lambda: not any(one.is_found for one in cluster.members.values()))
+        for _ in range(1 + seed % 2):
             model.add_unit()
-            for _ in range(model.rng.randrange(20, 60)):
-                model.step()
+        if seed % 4 < 3:  # a new unit reads this before the member has heard of it
+            model.configure("management_port", None)
+        step_until(model, lambda: len(cluster.members) > 1)
+        for _ in range(model.rng.randrange(3)):
             model.configure("management_port", choose_peer_port(model.rng))
+            for _ in range(model.rng.randrange(20)):
+                model.step()
         correct_all(model)
         judge(model)
 
