@@ -71,6 +71,8 @@ def test_a_damaged_engine_is_named_and_the_present_one_stays(paths, tmp_path, co
         ("raftkv.whl", {}, "without version or tags: raftkv.whl"),
         ("", {"code": "def"}, "does not run .*SyntaxError"),
         ("", {"code": "import left_out"}, "does not run .*No module named 'left_out'"),
+        ("", {"requires": "PyYAML>=6.0"}, "does not run .*No module named 'yaml'"),
+        ("", {"requires": "cryptography>=42"}, "does not run .*No module named 'cryptography'"),
         ("", {"points": ""}, "does not run .*raftkvd"),
         ("", {"points": "raftkvd"}, "does not run"),
     ],

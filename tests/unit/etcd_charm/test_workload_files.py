@@ -292,13 +292,16 @@ def test_wheels_are_chosen_by_their_tags(monkeypatch):
 POINTS = "[console_scripts]\nraftkvd = raftkv.__main__:main\n"
 
 
-def write_wheel(folder: Path, version: str, code: str = "", points: str = POINTS) -> Path:
+def write_wheel(
+    folder: Path, version: str, code: str = "", points: str = POINTS, requires: str = "nothing"
+) -> Path:
     """Write an engine that says hello, after it has run some code."""
     wheel = folder / f"raftkv-{version}-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w") as archive:
         archive.writestr("raftkv/__init__.py", code)
         archive.writestr("raftkv/__main__.py", "def main():\n    print('hello')\n")
         archive.writestr(f"raftkv-{version}.dist-info/entry_points.txt", points)
+        archive.writestr(f"raftkv-{version}.dist-info/METADATA", f"Requires-Dist: {requires}\n")
     return wheel
 
 

@@ -8,6 +8,7 @@ and no network: a wheel is a zip file, and a pure or prebuilt one needs only to 
 import hashlib
 import json
 import platform
+import re
 import shutil
 import sys
 import tarfile
@@ -32,6 +33,8 @@ SYNC_TIMEOUT_S: Final = 900.0
 _DIGEST_CHARS: Final = 12
 _NAME_PARTS: Final = 5
 """Of a wheel's name, at least: distribution, version and three tags."""
+_LATE_IMPORTS: Final = {"pyyaml": "yaml", "cryptography": "cryptography.x509", "crc32c": "crc32c"}
+"""What an engine loads only after it has said its version: modules by their distributions."""
 REMEDY: Final = "attach it again, or an empty file for the engine in the charm"
 
 
@@ -65,7 +68,7 @@ def _install_bundle(bundle: Path, target: Path) -> None:
         with demand_whole("the resource raftkv", REMEDY):
             _unpack_bundle(bundle, unpacked)
             version = _make_environment(unpacked, target)
-        host.run_program([str(target / "bin/raftkvd"), "--version"])
+        _try_engine(target)
         mark_complete(target, version)
     except (host.ProgramFailed, ConfigParserError) as error:
         reason = str(error).partition("\n")[0].replace(f"{target}/bin/", "")
@@ -74,6 +77,22 @@ def _install_bundle(bundle: Path, target: Path) -> None:
         shutil.rmtree(unpacked, ignore_errors=True)
         if not is_complete(target):
             shutil.rmtree(target, ignore_errors=True)
+
+
+def _try_engine(target: Path) -> None:
+    """Have an engine load all that a member needs.
+
+    Raises:
+        host.ProgramFailed: with its last line.
+    """
+    host.run_program([str(target / "bin/raftkvd"), "--version"])
+    for metadata in target.glob("lib/python3.*/site-packages/raftkv-*.dist-info/METADATA"):
+        text = metadata.read_text(errors="replace").lower()
+        required = re.findall(r"^requires-dist: *([\w.-]+)", text, re.MULTILINE)
+        code = "\n".join(
+            f"import {_LATE_IMPORTS[name]}" for name in required if name in _LATE_IMPORTS
+        )
+        host.run_program([str(target / "bin/python"), "-I", "-c", code])
 
 
 def _install_wheelhouse(wheelhouse: Path, target: Path) -> None:
