@@ -273,6 +273,8 @@ def add_user(client: Client, present: Collection[str], user: UserSpec) -> None:
 
 def set_role(client: Client, name: str, role: str) -> None:
     """Give a user one role, and take all others away."""
+    if role not in ("", ROOT):
+        client.role_get(role)  # no user is made for a role that is not there
     add_user(client, client.user_list(), UserSpec(name, role))
     for other in client.user_get(name):
         if other != role:

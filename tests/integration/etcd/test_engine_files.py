@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, UserSpec
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
@@ -119,6 +120,9 @@ def test_the_charm_and_this_etcd_understand_each_other(started: Started) -> None
     admin.keep_access([url], Access(is_enabled=True, users=(UserSpec("alice", "all-keys"),)))
     assert _has_quorum(admin, wanted), "also with users"
     with Client([url], tls=admin.tls) as client:
+        with pytest.raises(Retry, match="role name not found"):
+            care.set_role([url], "carol", "readers")
+        assert "carol" not in client.user_list()
         client.role_add("readers")
         care.set_role([url], "alice", "readers")
         assert client.user_get("alice") == ("readers",), "the role asked for, no other"
