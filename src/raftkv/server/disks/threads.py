@@ -136,6 +136,8 @@ class LogThread(_Worker):
         if not self._busy.acquire(blocking=False):
             return False
         try:
+            if self._queue:  # the thread has just put back what found no space
+                return False
             self._write(writes)
         except NoSpaceError:
             return False  # the thread waits for space, the loop does not
