@@ -393,7 +393,7 @@ TARGETS: dict[str, Target] = {
         (InputError, UsageError),
         (b'mod("k") > "0"\nvalue("x") = "a\\"b"\n\nput k v\n\nget k --prefix\n', b"\n\n\n"),
     ),
-    "jwt": Target(_jwt, (), (_TOKENS.sign("root", 7, 999.0).encode(), b"a.b.c", b"W1tb" * 2000 + b".b.c")),
+    "jwt": Target(_jwt, (), (_TOKENS.sign("root", 7, "c", 999.0).encode(), b"a.b.c", b"W1tb" * 2000 + b".b.c")),
 }  # fmt: skip
 
 

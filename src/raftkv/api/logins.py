@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
 from typing import Final, Protocol
 
@@ -64,11 +65,11 @@ class Signer(Protocol):
     def can_sign(self) -> bool:
         """Whether there is a private key."""
 
-    def sign(self, username: str, revision: int, now_s: float) -> str:
+    def sign(self, username: str, revision: int, credential: str, now_s: float) -> str:
         """A new token."""
 
-    def verify(self, token: str, now_s: float) -> tuple[str, int] | None:
-        """(user, auth revision at login) of a valid token."""
+    def verify(self, token: str, now_s: float) -> tuple[str, int, str] | None:
+        """(user, auth revision at login, credential) of a valid token."""
 
 
 class JwtLogins:
@@ -76,6 +77,9 @@ class JwtLogins:
 
     A token ends with the password that it was given for: etcd refuses it after *any* change of
     users or roles, which made clients fail for changes that did not concern them.
+
+    The auth revision alone cannot tell: a restore takes it back, below that of tokens which are still
+    in use. So a token also names the password.
     """
 
     def __init__(self, host: Host, signer: Signer, now_s: Callable[[], float]) -> None:
@@ -88,10 +92,13 @@ class JwtLogins:
         claims = self._signer.verify(token, self._now_s())
         if claims is None:
             return None
-        user = self._host.machine.auth.users.get(claims[0])
-        if user is None or user.credential_revision > claims[1]:
+        name, revision, credential = claims
+        user = self._host.machine.auth.users.get(name)
+        if user is None or user.credential_revision > revision:
             return None
-        return claims[0]
+        if credential and credential != _name_credential(user.password):
+            return None
+        return name
 
     def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
         """See ``host.Logins``."""
@@ -103,4 +110,10 @@ class JwtLogins:
         if user is None or user.credential_revision != credential_revision:
             answer(AUTH_OLD_REVISION)
             return
-        answer(self._signer.sign(name, auth.revision, self._now_s()))
+        credential = _name_credential(user.password)
+        answer(self._signer.sign(name, auth.revision, credential, self._now_s()))
+
+
+def _name_credential(hashed: bytes) -> str:
+    """Tell one password hash from another. Without its salt nobody can try passwords against this."""
+    return hashlib.sha256(hashed).hexdigest()[:16]

@@ -1,7 +1,8 @@
 """JSON Web Tokens as etcd makes and takes them (RFC 7519; ``--auth-token jwt,...``).
 
-Claims: ``username``, ``revision`` (auth revision at login), ``exp`` (seconds). Any member verifies
-them by itself. Files are read by the server; here keys are bytes and the time is an argument.
+Claims: ``username``, ``revision`` (auth revision at login), ``exp`` (seconds), and our own
+``credential`` (which password it was given for). Any member verifies them by itself. Files are read by
+the server; here keys are bytes and the time is an argument.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ class Claims(NamedTuple):
 
     username: str
     revision: int
+    credential: str
+    """Empty in tokens that etcd, an earlier version or another program has signed."""
 
 
 class JwtTokens:
@@ -102,10 +105,15 @@ class JwtTokens:
         """Whether logins are possible here."""
         return self._private is not None or self._method.startswith("HS")
 
-    def sign(self, username: str, revision: int, now_s: float) -> str:
+    def sign(self, username: str, revision: int, credential: str, now_s: float) -> str:
         """A new token."""
         head = {"alg": self._method, "typ": "JWT"}
-        claims = {"username": username, "revision": revision, "exp": int(now_s) + self._ttl_s}
+        claims = {
+            "username": username,
+            "revision": revision,
+            "credential": credential,
+            "exp": int(now_s) + self._ttl_s,
+        }
         text = f"{_encode(_dump(head))}.{_encode(_dump(claims))}"
         return f"{text}.{_encode(self._signature(text.encode()))}"
 
@@ -122,7 +130,8 @@ class JwtTokens:
             claims: Mapping[str, Any] = json.loads(_decode(body))
             if float(claims["exp"]) <= now_s:
                 return None
-            return Claims(str(claims["username"]), int(claims["revision"]))
+            credential = str(claims.get("credential", ""))
+            return Claims(str(claims["username"]), int(claims["revision"]), credential)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error):
             return None
 

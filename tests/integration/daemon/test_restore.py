@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 import urllib.parse
 import urllib.request
 from pathlib import Path
 
+import pytest
+
+from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
 from kvclient import Client, RequestError
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
@@ -116,6 +120,36 @@ def test_restored_cluster_grows_with_all_its_data(tmp_path: Path) -> None:
         first.kill()
         if second is not None:
             second.kill()
+
+
+def test_a_new_password_ends_a_signed_token_of_before_the_restore(tmp_path: Path) -> None:
+    secret, path = tmp_path / "secret", tmp_path / "snapshot"
+    secret.write_text("s" * 64)
+    flags = ("--bcrypt-cost=4", f"--auth-token=jwt,priv-key={secret},sign-method=HS256,ttl=1h")
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster:
+        member = cluster.members[0]
+        with cluster.client(username="root", password="old") as root, path.open("wb") as file:
+            root.user_add("root", "old")
+            root.user_grant_role("root", "root")
+            root.auth_enable()
+            root.snapshot(file.write)
+            root.role_add("lost")
+            request = AuthenticateRequest("root", "old")
+            token = root.call(
+                b"/etcdserverpb.Auth/Authenticate", request, AuthenticateResponse
+            ).token
+        member.kill()
+        shutil.rmtree(tmp_path / "m0")
+        control(
+            "snapshot", "restore", str(path), "--name", "m0", "--data-dir", str(tmp_path / "m0"),
+            "--initial-cluster", f"m0={member.peer_url}",
+            "--initial-advertise-peer-urls", member.peer_url,
+        )  # fmt: skip
+        cluster.start_members()
+        with cluster.client(token=token) as client:
+            client.user_change_password("root", "new")
+            with pytest.raises(RequestError, match="invalid auth token"):
+                client.put("k", "v")
 
 
 def test_a_damaged_snapshot_makes_no_directory(tmp_path: Path) -> None:

@@ -95,8 +95,8 @@ def test_a_signed_token_says_who_and_until_when(method: str) -> None:
     public, private = keys_for(method)
     signer = JwtTokens(method, public, private, 60)
     verifier = JwtTokens(method, public or private, b"", 60)
-    token = signer.sign("u", 7, 1000.0)
-    assert verifier.verify(token, 1059.0) == ("u", 7)
+    token = signer.sign("u", 7, "c", 1000.0)
+    assert verifier.verify(token, 1059.0) == ("u", 7, "c")
     assert verifier.verify(token, 1060.0) is None
     head, body, signature = token.split(".")
     other = base64.urlsafe_b64encode(
@@ -113,8 +113,8 @@ def test_a_signed_token_says_who_and_until_when(method: str) -> None:
 
 def test_a_certificate_is_as_good_as_its_public_key(tmp_path: Path) -> None:
     certificate, key = (path.read_bytes() for path in Authority(tmp_path, "a").issue("signer"))
-    token = JwtTokens("ES256", certificate, key, 60).sign("u", 7, 1000.0)
-    assert JwtTokens("ES256", certificate, b"", 60).verify(token, 1001.0) == ("u", 7)
+    token = JwtTokens("ES256", certificate, key, 60).sign("u", 7, "c", 1000.0)
+    assert JwtTokens("ES256", certificate, b"", 60).verify(token, 1001.0) == ("u", 7, "c")
 
 
 def test_keys_and_method_have_to_fit() -> None:
