@@ -12,6 +12,7 @@ import binascii
 import hashlib
 import hmac
 import json
+import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -118,7 +119,7 @@ class JwtTokens:
         return f"{text}.{_encode(self._signature(text.encode()))}"
 
     def verify(self, token: str, now_s: float) -> Claims | None:
-        """What a token says; None when it is none of ours, or over."""
+        """What a token says; None when it is none of ours, or this is not its time."""
         try:
             text, _, signature = token.rpartition(".")
             head, _, body = text.partition(".")
@@ -127,11 +128,7 @@ class JwtTokens:
                 return None  # never let a token choose how it is verified
             if not self._is_signature(text.encode(), _decode(signature)):
                 return None
-            claims: Mapping[str, Any] = json.loads(_decode(body))
-            if float(claims["exp"]) <= now_s:
-                return None
-            credential = str(claims.get("credential", ""))
-            return Claims(str(claims["username"]), int(claims["revision"]), credential)
+            return _read_claims(json.loads(_decode(body)), now_s)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error):
             return None
 
@@ -182,6 +179,22 @@ class JwtTokens:
         except InvalidSignature:
             return False
         return True
+
+
+def _read_claims(claims: Mapping[str, Any], now_s: float) -> Claims | None:
+    """Other programs may sign as well: with ``nbf``, or with claims of a wrong type."""
+    username, revision = claims["username"], claims["revision"]
+    begins_s, ends_s = claims.get("nbf", 0), claims["exp"]
+    if not isinstance(username, str) or not all(map(_is_number, (revision, begins_s, ends_s))):
+        return None
+    if not begins_s <= now_s < ends_s:
+        return None
+    return Claims(username, int(revision), str(claims.get("credential", "")))
+
+
+def _is_number(value: Any) -> bool:
+    """Python's JSON also has NaN and infinity."""
+    return type(value) in (int, float) and abs(value) <= sys.float_info.max
 
 
 def _load_public(pem: bytes) -> Any:

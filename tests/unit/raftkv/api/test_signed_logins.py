@@ -6,6 +6,7 @@ import base64
 import hmac
 import itertools
 import json
+import math
 import random
 from typing import Any, cast
 
@@ -93,14 +94,35 @@ def encode(data: bytes) -> bytes:
     return base64.urlsafe_b64encode(data).rstrip(b"=")
 
 
+def sign_elsewhere(claims: dict[str, object]) -> str:
+    text = b".".join(encode(json.dumps(part).encode()) for part in ({"alg": "HS256"}, claims))
+    return (text + b"." + encode(hmac.digest(SECRET, text, "sha256"))).decode()
+
+
 def test_a_token_with_the_claims_of_etcd_goes_by_its_revision() -> None:
     """Earlier versions sign such tokens, too."""
     host = OneMember()
     auth = host.machine.auth
     auth.apply(AuthOp.USER_ADD, m.AuthUserAddRequest("ann", hashedPassword="old"))
-    parts = {"alg": "HS256"}, {"username": "ann", "revision": auth.revision, "exp": 60}
-    text = b".".join(encode(json.dumps(part).encode()) for part in parts)
-    token = (text + b"." + encode(hmac.digest(SECRET, text, "sha256"))).decode()
+    token = sign_elsewhere({"username": "ann", "revision": auth.revision, "exp": 60})
     assert logins_of(host).user_of(token) == "ann"
     auth.apply(AuthOp.USER_CHANGE_PASSWORD, m.AuthUserChangePasswordRequest("ann"))
     assert logins_of(host).user_of(token) is None
+
+
+def test_a_token_is_not_good_before_its_time() -> None:
+    token = sign_elsewhere({"username": "ann", "revision": 2, "nbf": 30, "exp": 60.5})
+    tokens = JwtTokens("HS256", b"", SECRET, 60)
+    verdicts = [tokens.verify(token, now_s) is not None for now_s in (29.9, 30, 60.4, 60.5)]
+    assert verdicts == [False, True, True, False]
+
+
+@pytest.mark.parametrize("claim", ["username", "revision", "nbf", "exp"])
+def test_a_claim_of_a_wrong_type_makes_a_token_void(claim: str) -> None:
+    """As in etcd."""
+    usual = {"username": "7", "revision": 2, "nbf": 0, "exp": 60}
+    tokens = JwtTokens("HS256", b"", SECRET, 60)
+    assert tokens.verify(sign_elsewhere(usual), 1.0) is not None
+    other = 7 if claim == "username" else str(usual[claim])
+    for odd in (other, None, True, [], {}, math.nan, math.inf, -math.inf, 10**400):
+        assert tokens.verify(sign_elsewhere({**usual, claim: odd}), 1.0) is None, odd
