@@ -416,14 +416,15 @@ def create_log(directory: Path, metadata: Metadata, first: LogWrite) -> None:
     """
     if directory.is_dir() and list_segments(directory):
         raise StorageError(f"{directory}: there is a log already")
-    unfinished = directory.with_name(f"{directory.name}{_UNFINISHED}")
+    is_there = directory.is_dir()  # an operator made it: perhaps a disk is mounted there
+    unfinished = (directory if is_there else directory.parent) / f"{directory.name}{_UNFINISHED}"
     shutil.rmtree(unfinished, ignore_errors=True)
     wal = Wal.create(unfinished, metadata)
     wal.write([first])
     wal.sync()
     wal.close()
-    if directory.is_dir():  # empty: an operator made it, perhaps a mount point's
-        for path in unfinished.iterdir():
+    if is_there:
+        for path in sorted(unfinished.iterdir()):
             path.rename(directory / path.name)
         unfinished.rmdir()
         sync_directory(directory)

@@ -14,6 +14,7 @@ from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
 from raftkv.snapshot.export import export_file
 from raftkvctl.offline.restore import Target, restore
+from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
@@ -103,6 +104,18 @@ def test_a_member_whose_log_is_not_mounted_waits_for_it(tmp_path: Path) -> None:
         disk.rename(tmp_path / "unmounted")
         assert "mount its disk" in start_refused(member)
         (tmp_path / "unmounted").rename(disk)
+        cluster.start_members()
+        with cluster.client() as client:
+            assert len(client.get_prefix(b"k")) == 50
+
+
+def test_a_log_may_begin_where_its_disk_is_mounted(tmp_path: Path) -> None:
+    with (
+        small_disk(tmp_path / "disk") as disk,
+        Cluster("raftkv", tmp_path, flags=[f"--wal-dir={disk}"]) as cluster,
+    ):
+        write(cluster, 50)
+        cluster.kill()
         cluster.start_members()
         with cluster.client() as client:
             assert len(client.get_prefix(b"k")) == 50
