@@ -237,6 +237,8 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     """What the disk's cache holds of an earlier run is not believed: see ``disk_answers``."""
     member, wal_dir = paths(config)
     _refuse_diverged(member)
+    for directory in (member, wal_dir):  # a kill may have come between a rename and its sync
+        sync_directory(directory)
     for left_over in ("store.old", "store.next", "store.defrag"):
         remove(member / left_over)
     for path in list_segments(wal_dir):

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 
 from raftkv.log.errors import StorageError
-from raftkv.server.disks.data_dir import next_incarnation
+from raftkv.server.disks.data_dir import found_cluster, next_incarnation, open_files, paths
+from raftkv.server.process.notify import StartProgress
+from raftkv.server.settings import flags
+from raftkv.server.settings.config import check
 
 
 def test_starts_are_counted_from_one(tmp_path: Path) -> None:
@@ -32,3 +36,19 @@ def test_a_damaged_count_is_refused(tmp_path: Path) -> None:
     (tmp_path / "incarnation").write_text("x7")
     with pytest.raises(StorageError, match="damaged: it holds 'x7'"):
         next_incarnation(tmp_path)
+
+
+def test_a_start_syncs_the_names_that_it_finds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A killed member may have just renamed a segment or a store, which writes are to rely on."""
+    config = check(flags.read(["--data-dir", str(tmp_path / "data")], {}))
+    found_cluster(config)
+    next_incarnation(paths(config)[0])
+    synced: list[int] = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
+    opened = open_files(config, StartProgress())
+    opened.view.view.close()
+    opened.environment.close()
+    opened.wal.close()
+    assert {directory.stat().st_ino for directory in paths(config)} <= set(synced)
