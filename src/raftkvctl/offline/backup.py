@@ -9,6 +9,7 @@ from typing import Final
 from etcdwire.data_classes import frozen
 from raftkv.backend.environment import Environment
 from raftkv.backend.errors import StorageError as BackendError
+from raftkv.disk_answers import sync
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import read_log
@@ -58,8 +59,7 @@ def copy_member(source: Place, target: Place) -> None:
             pass  # a segment was trimmed while it was copied
         else:
             if _is_whole(target):
-                for path in (target.store, target.log, target.store.parent):
-                    sync_directory(path)
+                _make_durable(target)
                 return
         _remove(target)
     raise UsageError(
@@ -95,6 +95,17 @@ def _is_whole(target: Place) -> bool:
     except LogError as error:
         raise UsageError(str(error)) from None
     return contents.start_index <= facts.applied_index
+
+
+def _make_durable(target: Place) -> None:
+    """Who has a backup may go on to destroy the original: neither LMDB nor ``shutil`` syncs a copy."""
+    folders = (target.store, target.log, target.store.parent)
+    for folder in folders:
+        for path in filter(Path.is_file, folder.iterdir()):
+            with path.open("rb") as file:
+                sync(file.fileno())
+    for folder in (*folders, target.data_dir, target.data_dir.parent, target.log.parent):
+        sync_directory(folder)
 
 
 def _remove(target: Place) -> None:

@@ -1,0 +1,28 @@
+"""A copy of a member's directory is on its disk when the command ends."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from raftkv.server.disks.data_dir import found_cluster, next_incarnation
+from raftkv.server.settings import flags
+from raftkv.server.settings.config import check
+from raftkvctl.offline.backup import Place, copy_member
+
+
+@pytest.mark.parametrize("has_wal_dir", [False, True])
+def test_every_file_and_name_of_a_backup_is_synced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_wal_dir: bool
+) -> None:
+    source, disk = tmp_path / "source", tmp_path / "disk"
+    found_cluster(check(flags.read(["--data-dir", str(source)], {})))
+    next_incarnation(source / "member")
+    synced: list[int] = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
+    copy_member(Place(source), Place(disk / "data", disk / "logs/wal" if has_wal_dir else None))
+    made = [disk, *disk.rglob("*")]
+    assert {"data.mdb", "incarnation", "0000000000000001.wal"} <= {path.name for path in made}
+    assert [path for path in made if path.stat().st_ino not in synced] == []
