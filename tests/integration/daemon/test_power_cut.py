@@ -25,6 +25,7 @@ from raftkv.server.disks import data_dir
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
+from raftkv.server.trust.contexts import load_contexts
 from tests.integration.daemon.test_restore import make_snapshot
 from tests.kit.power_cut import CALLS, DiskImage, read_trace
 from tests.kit.servers import SOURCES, Process, free_ports, is_healthy
@@ -40,6 +41,7 @@ def arguments_for(directory: Path, ports: list[int]) -> list[str]:
         "--data-dir", str(directory), "--initial-cluster", f"default={peer}",
         "--listen-client-urls", client, "--advertise-client-urls", client,
         "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+        "--auto-tls",  # its files are needed at each start, too
         "--workers=0",  # the trace has the descriptors of one process
     ]  # fmt: skip
 
@@ -118,6 +120,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Recorded:
 def recover(directory: Path, ports: list[int]) -> dict[bytes, bytes]:
     """Start a member on these files, as ``main`` does, until it leads, of itself alone; all its keys."""
     config = check(flags.read(arguments_for(directory, ports), {}))
+    load_contexts(config)
     if not data_dir.has_member(config):
         data_dir.found_cluster(config)
     opened = data_dir.open_files(config, StartProgress())

@@ -18,6 +18,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from raftkv.disk_answers import sync
+from raftkv.log.segment import sync_directory
+
 YEAR: Final = dt.timedelta(days=365)
 _ORGANISATION: Final = "raftkv"
 
@@ -34,6 +37,7 @@ def ensure_self_signed(directory: Path, hosts: Iterable[str], years: int) -> tup
     if certificate_file.exists() and key_file.exists():
         return certificate_file, key_file
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    certificate_file.unlink(missing_ok=True)  # it would pass for that of the new key
     key = ec.generate_private_key(ec.SECP384R1())
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, _ORGANISATION)])
     now = dt.datetime.now(dt.timezone.utc)
@@ -74,6 +78,12 @@ def _general_name(host: str) -> x509.GeneralName:
 
 
 def _write(path: Path, data: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    """Write a file whole or not at all: what a full disk or a power cut left would refuse each start."""
+    unfinished = path.with_suffix(".next")
+    descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
         file.write(data)
+        file.flush()
+        sync(descriptor)
+    unfinished.replace(path)
+    sync_directory(path.parent)

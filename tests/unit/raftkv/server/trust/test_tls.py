@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime as dt
+import errno
+import os
 import ssl
 import subprocess
 from collections.abc import Callable
@@ -60,6 +62,25 @@ def test_an_anchor_need_not_be_a_root(anchor: str, tmp_path: Path) -> None:
     stranger = ClientTLS(str(trusted), *map(str, root.issue("stranger"))).context()
     with pytest.raises(ssl.SSLError):
         shake_hands(server, stranger)
+
+
+@pytest.mark.parametrize("failing", range(4))
+def test_a_certificate_of_its_own_is_made_again_after_a_failure(
+    failing: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also where only the key was deleted: the former certificate does not fit the next one."""
+    ensure_self_signed(tmp_path, ["localhost"], 1)[1].unlink()
+    turns = iter(range(4))
+
+    def sync(_: int) -> None:
+        if next(turns) == failing:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with monkeypatch.context() as patches:
+        patches.setattr(os, "fsync", sync)
+        with pytest.raises(OSError, match="No space left"):
+            ensure_self_signed(tmp_path, ["localhost"], 1)
+    server_context(files(ensure_self_signed(tmp_path, ["localhost"], 1)), plane="client")
 
 
 def encrypt(key: Path) -> None:
