@@ -62,12 +62,18 @@ def _read_all(log: LogView) -> tuple[Entry, ...]:
 
 
 def _read_membership(boot: Boot, log: LogView, until: int) -> Membership:
-    table = MembershipTable()
+    """Skip what applying will skip: batches that were overtaken, repeated, or of no member."""
+    table, sessions = MembershipTable(), Sessions()
     if boot.state:
-        decode_state(boot.state, table, Sessions())
+        decode_state(boot.state, table, sessions)
     for entry in _read_all(log):
-        if boot.applied < entry.index <= until and entry.kind is EntryKind.MEMBERSHIP:
-            count = decode_header(entry.data)[3]
+        if not entry.data or not boot.applied < entry.index <= until:
+            continue
+        origin, incarnation, sequence, count = decode_header(entry.data)
+        is_skipped = origin and (
+            origin not in table.view.members or not sessions.accept(origin, incarnation, sequence)
+        )
+        if entry.kind is EntryKind.MEMBERSHIP and not is_skipped:
             change = decode_change(decode_commands(entry.data, count)[0])
             if table.find_refusal(change) is None:
                 table.apply(change)

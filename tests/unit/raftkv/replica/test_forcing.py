@@ -134,3 +134,16 @@ def test_a_log_that_the_backend_has_overtaken_starts_behind_it() -> None:
     replica, _, _ = start(forced.boot)
     assert replica.membership.voters == {1}
     assert term == 1
+
+
+@pytest.mark.parametrize(
+    ("origin", "sequence"), [(1, 2), (9, 1), (1, 5)], ids=["overtaken", "of no member", "applied"]
+)
+def test_the_survivor_is_alone_whether_or_not_a_removal_counts(origin: int, sequence: int) -> None:
+    removal = encode_change(MembershipChange(MembershipChangeKind.REMOVE, MEMBERS[2]))
+    data = encode_batch(origin, 1, sequence, [removal])
+    forced = force_alone(
+        boot(more=[commands(4, "x"), Entry(Term(4), Index(5), EntryKind.MEMBERSHIP, data)])
+    )
+    assert forced is not None
+    assert start(forced.boot)[0].membership.voters == {1}
