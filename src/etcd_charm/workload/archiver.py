@@ -34,7 +34,7 @@ from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
-from etcdwire.data_classes import changeable
+from etcdwire.data_classes import frozen
 from etcdwire.messages import RangeRequest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
@@ -67,15 +67,13 @@ QUIET_S: Final = 60.0
 """After so long without a segment for the bucket, another archiver may have been there."""
 
 
-@changeable
+@frozen
 class Loss:
     """A cluster has lost archived changes."""
 
     cluster_id: int
     moves: int
     """``Archiver._moves`` when it was compared: after a further one it is compared again."""
-    second: int = 0
-    """Names the folder that they are moved to, from the first attempt on."""
 
 
 class Archiver:
@@ -110,8 +108,8 @@ class Archiver:
         self._retired_at = 0
         """The revision of a cluster that has retired, once it has told all that it will."""
         self._moves = self._begun_at = 0
-        """How many folders were given up here: until now, and when the cluster was compared."""
-        self._moving = threading.Lock()
+        """How many folders were given up: until now, and when the cluster was compared."""
+        self._moving = threading.RLock()
         """No folder is given up while it is compared with the cluster."""
         self._is_compared = False
         """Whether the folders were compared with the bucket since the start, and its last failure."""
@@ -167,8 +165,12 @@ class Archiver:
     def _bring(self) -> None:
         """Copy all that is new here into the bucket."""
         kept_s = self._kept_s
-        if self._loss is not None:
-            self._set_aside(self._loss)
+        loss = self._loss
+        if (loss or not self._is_compared) and self._store.finish_setting_aside():
+            self._is_compared = False
+            self._begin_anew()
+        if loss is not None:
+            self._set_aside(loss)
         for folder, spans in self._find_waiting().items():
             for span in spans:
                 if not self._is_over.is_set():
@@ -199,10 +201,9 @@ class Archiver:
     def _set_aside(self, loss: Loss) -> None:
         """Begin another archive for a cluster whose history is not the archived one any more."""
         folder = self._home / SPOOL / name_history(loss.cluster_id)
-        if not loss.second and loss.moves == self._moves and not self._leave_former(folder):
-            loss.second = int(time.time())
-        if loss.second:
-            history = self._store.set_aside(loss.cluster_id, loss.second)
+        if loss.moves == self._moves and not self._leave_former(folder):
+            self._note_known(folder)  # so that it joins the rest, whoever moves that
+            history = self._store.set_aside(loss.cluster_id, int(time.time()))
             self._move(folder, folder.with_name(history))
         self._loss = None
 
@@ -228,10 +229,15 @@ class Archiver:
         return history != folder.name
 
     def _move(self, folder: Path, target: Path) -> None:
-        """Give a folder up: changes are taken anew, from where the bucket ends."""
+        """Give a folder up."""
         with self._moving:
             if folder.exists():
                 folder.rename(target)
+            self._begin_anew()
+
+    def _begin_anew(self) -> None:
+        """Have changes taken from where the bucket ends now."""
+        with self._moving:
             self._moves += 1
             if (following := self._following) is not None:
                 following.stop()
@@ -330,8 +336,7 @@ class Archiver:
         folder = self._home / SPOOL / name_history(self._cluster_id)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         drop_partial(folder)
-        if not (folder / KNOWN).exists():
-            self._note_known(folder)
+        self._note_known(folder)
         end = self._find_end(client, folder)
         first = max((end or look.revision) + 1, 2)
 
@@ -358,11 +363,13 @@ class Archiver:
         return Following(client, collector, keep, report, self._note)
 
     def _note_known(self, folder: Path) -> None:
-        """Write down which archives of its cluster are set aside by now.
+        """Write down which archives of its cluster are set aside by now, unless that was done.
 
         Raises:
             NeedsOperator: the bucket does not answer, and the folder is new.
         """
+        if (folder / KNOWN).exists():
+            return
         try:
             names = self._store.list_aside(folder.name)
         except NeedsOperator:

@@ -445,6 +445,42 @@ def test_an_archive_that_is_set_aside_in_two_attempts_stays_whole(tmp_path: Path
     assert restored == [b"lost 1", b"lost 2", b"lost 3"]
 
 
+class StoreThatStaysAway(BreakingStore):
+    """Moves nothing more while it has a problem."""
+
+    def move(self, folder: str, target: str) -> None:
+        if self.problem:
+            raise NeedsOperator(self.problem)
+        try:
+            super().move(folder, target)
+        except NeedsOperator as need:
+            self.problem = str(need)
+            raise
+
+
+@pytest.mark.parametrize("is_same_unit", [True, False])
+def test_the_next_archiver_sets_the_rest_of_an_archive_aside(
+    tmp_path: Path, *, is_same_unit: bool
+) -> None:
+    with Cluster("raftkv", tmp_path) as cluster:
+        rebuilt = Rebuilt(cluster, tmp_path, StoreThatStaysAway())
+        with rebuilt.former.run():
+            for value in ("lost 1", "lost 2", "lost 3"):
+                rebuilt.archive(value)
+        rebuilt.lose_changes()
+        with (rebuilt.next if is_same_unit else rebuilt.former).run():
+            wait_for(lambda: rebuilt.store.problem, 20, "a part is set aside")
+        rebuilt.store.problem = ""
+        with rebuilt.next.run():
+            wait_for(lambda: rebuilt.next.until_s, 20, "it follows")
+            rebuilt.note_snapshot("app/later.tar.gz", rebuilt.archive("1"), "2999-01-01")
+            rebuilt.archive("2")
+    archive = rebuilt.next.archive
+    lost = [b"lost 1", b"lost 2", b"lost 3"]
+    assert restore_values(archive, "app/before.tar.gz", tmp_path / "old") == lost
+    assert restore_values(archive, "app/later.tar.gz", tmp_path / "new") == [b"2"]
+
+
 def test_changes_keep_the_key_that_they_were_archived_with(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -40,6 +40,8 @@ LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
 ENDED: Final = "ended"
 """An object that stays in a folder that was set aside, also where that has no segments."""
+UNFINISHED: Final = "unfinished"
+"""An object that is there until all segments are: who finds it moves the rest."""
 
 
 def name_history(cluster_id: int) -> str:
@@ -342,9 +344,25 @@ class ArchiveStore:
         Its snapshots from before go with them: they may have what was lost.
         """
         history = f"{name_history(cluster_id)}.{second}"
-        self._objects.write(f"{self._name(history)}/{ENDED}", format_time(second).encode())
-        self._objects.move(self._name(name_history(cluster_id)), self._name(history))
+        self._objects.write(f"{self._name(history)}/{UNFINISHED}", format_time(second).encode())
+        self._move_aside(history)
         return history
+
+    def finish_setting_aside(self) -> bool:
+        """Go on where `set_aside` was interrupted, on any unit; whether it was."""
+        names = self._objects.list_names(f"{self._folder}/{CHANGES}")
+        parts = (name.partition("/") for name in names)
+        unfinished = sorted(history for history, _, file in parts if file == UNFINISHED)
+        for history in unfinished:
+            self._move_aside(history)
+        return bool(unfinished)
+
+    def _move_aside(self, history: str) -> None:
+        cluster, _, second = history.partition(".")
+        target = self._name(history)
+        self._objects.write(f"{target}/{ENDED}", format_time(int(second)).encode())
+        self._objects.move(self._name(cluster), target)
+        self._objects.remove((f"{target}/{UNFINISHED}",))
 
     def read_newest(self, cluster_id: int, revision: int) -> list[Row]:
         """Return the rows of the last archived revision."""
