@@ -46,6 +46,8 @@ from kvclient.archive.following import Following, look_at_any
 
 END: Final = "end"
 """The last revision that went from here to the bucket."""
+NEWEST: Final = "newest"
+"""The last of the segments that went: the cluster is known by it while the bucket is away."""
 KNOWN: Final = "known"
 """The cluster's archives that had been set aside when a folder here was begun."""
 LOST: Final = "lost"
@@ -257,9 +259,9 @@ class Archiver:
         if is_due and is_whole and len(own) > 1:
             with contextlib.suppress(SegmentError):  # damaged here, and whole in the bucket
                 self._store.put_joined(folder.name, own)
-        if is_due or not is_whole or not self._order.collects:
+        if paths and (is_due or not is_whole or not self._order.collects):
             for path in paths:
-                path.unlink()
+                path.replace(folder / NEWEST)
             self._sent.difference_update(paths)
 
     def _care(self) -> None:
@@ -400,14 +402,18 @@ class Archiver:
             return own
 
     def _read_newest(self, folder: Path, end: int) -> list[Row]:
-        """The rows of the last archived revision, by which a cluster is known again."""
-        for span in list_spans(folder):
-            if span.last == end:
-                with contextlib.suppress(SegmentError):
-                    return decode_segment((folder / name_segment(*span)).read_bytes()).read_last()
-        with contextlib.suppress(NeedsOperator, SegmentError):
-            return self._store.read_newest(self._cluster_id, end) if end else []
-        return []
+        """The rows of the last archived revision, by which a cluster is known again.
+
+        Raises:
+            NeedsOperator: only the bucket has them, and it does not answer.
+        """
+        names = [name_segment(*span) for span in list_spans(folder) if span.last == end]
+        for name in (*names, NEWEST):
+            with contextlib.suppress(SegmentError, FileNotFoundError):
+                segment = decode_segment((folder / name).read_bytes())
+                if segment.header.last == end:
+                    return segment.read_last()
+        return self._store.read_newest(self._cluster_id, end) if end else []
 
     def _has_room(self, folder: Path) -> bool:
         size = sum(file.stat().st_size for file in self._home.glob(f"{SPOOL}/*/*"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -414,6 +414,61 @@ def test_a_machine_that_comes_back_leaves_the_new_archive_alone(
     assert restore_values(archive, "app/later.tar.gz", tmp_path / "new") == [b"2", b"3"]
     lost = [b"lost 1", b"lost 2", b"lost 3"]
     assert restore_values(archive, "app/before.tar.gz", tmp_path / "old") == lost
+
+
+class AbsentStore(FakeStore):
+    """Gives no content while it has a problem, and no names either unless ``lists`` is set."""
+
+    lists = False
+
+    def list_names(self, folder: str) -> list[str]:
+        if self.problem and not self.lists:
+            raise NeedsOperator(self.problem)
+        return super().list_names(folder)
+
+    def read_all(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
+        if self.problem:
+            raise NeedsOperator(self.problem)
+        return super().read_all(names)
+
+
+def archive_until_joined(rebuilt: Rebuilt, value: str) -> None:
+    """The snapshot's revision and one more: then no segment is left on the unit."""
+    with rebuilt.former.run():
+        wait_for(has_revision(rebuilt.next.archive, rebuilt.cluster_id, 2), 20, "it follows")
+        rebuilt.archive(value)
+        wait_for(lambda: not any(rebuilt.former.home.glob("*/*/*.changes")), 20, "it has joined")
+
+
+@pytest.mark.parametrize("is_same_unit", [True, False])
+def test_a_rebuild_is_noticed_although_the_bucket_was_away(
+    tmp_path: Path, *, is_same_unit: bool
+) -> None:
+    """The unit has joined its segments, or never had any: the last change is in the bucket."""
+    with Cluster("raftkv", tmp_path) as cluster:
+        store = AbsentStore()
+        store.lists = not is_same_unit
+        rebuilt = Rebuilt(cluster, tmp_path, store)
+        archive_until_joined(rebuilt, "lost")
+        rebuilt.lose_changes()
+        rebuilt.put("1")
+        rebuilt.put("2")
+        rebuilt.store.problem = "it is away"
+        unit = rebuilt.former if is_same_unit else rebuilt.next
+        with unit.run():
+            wait_for(lambda: "it is away" in unit.report(), 20, "it has tried")
+            rebuilt.store.problem = ""
+            wait_for(lambda: rebuilt.has_begun_anew(unit), 20, "it begins another archive")
+    assert restore_values(unit.archive, "app/before.tar.gz", tmp_path / "fetched") == [b"lost"]
+
+
+def test_changes_are_taken_after_a_restart_while_the_bucket_is_away(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster:
+        rebuilt = Rebuilt(cluster, tmp_path, AbsentStore())
+        archive_until_joined(rebuilt, "1")
+        rebuilt.store.problem = "it is away"
+        with rebuilt.former.run():
+            rebuilt.spool("2")
 
 
 class BreakingStore(FakeStore):

@@ -365,11 +365,16 @@ class ArchiveStore:
         self._objects.remove((f"{target}/{UNFINISHED}",))
 
     def read_newest(self, cluster_id: int, revision: int) -> list[Row]:
-        """Return the rows of the last archived revision."""
+        """Return the rows of the last archived revision; none if no segment with it can be opened.
+
+        Raises:
+            NeedsOperator: the bucket does not answer.
+        """
         segments = self.list_segments(cluster_id)
         names = [name for span, name in segments.items() if span.last == revision]
-        for name, data in self._objects.read_all(names[:1]):
-            return decode_segment(self._open(name, data)).read_last()
+        for name, data in self._objects.read_all(names):
+            with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
+                return decode_segment(self._open(name, data)).read_last()
         return []
 
 
