@@ -6,7 +6,8 @@ room, of which there is a limit; then the changes wait in the cluster's own hist
 leader brings what is left and ends.
 
 That may be long after a rebuild, which has used the same revisions for other changes. So after a
-start, a failure or a quiet time, the folders here are first compared with the bucket.
+start, a failure or a quiet time, the folders here are first compared with the bucket; and from then
+on as long as the bucket is ahead of them.
 """
 
 import contextlib
@@ -115,6 +116,8 @@ class Archiver:
         """No folder is given up while it is compared with the cluster."""
         self._is_compared = False
         """Whether the folders were compared with the bucket since the start, and its last failure."""
+        self._ends: dict[Path, int] = {}
+        """Where the bucket ended when each folder was compared."""
         self._sent_s = -math.inf
         """When the last segment went to the bucket."""
         self._sent: set[Path] = set()
@@ -190,15 +193,19 @@ class Archiver:
 
     def _find_waiting(self) -> dict[Path, list[Span]]:
         """The segments that may go to the bucket now, by folder."""
-        is_quiet = time.monotonic() - self._sent_s >= QUIET_S
         while True:
             waiting = {one: _list_waiting(one) for one in sorted((self._home / SPOOL).glob("*"))}
-            doubted = (
-                one for one in waiting if not self._is_compared or (is_quiet and waiting[one])
-            )
+            doubted = (one for one, spans in waiting.items() if self._is_doubted(one, spans))
             if not any(map(self._leave_former, doubted)):
                 self._is_compared = True
                 return waiting
+
+    def _is_doubted(self, folder: Path, waiting: list[Span]) -> bool:
+        """Whether the bucket may have another history than a folder."""
+        if not (self._is_compared and waiting):
+            return not self._is_compared
+        is_quiet = time.monotonic() - self._sent_s >= QUIET_S
+        return is_quiet or waiting[0].first <= self._ends.get(folder, 0)
 
     def _set_aside(self, loss: Loss) -> None:
         """Begin another archive for a cluster whose history is not the archived one any more."""
@@ -218,8 +225,9 @@ class Archiver:
             names = known.read_text().split()
             aside = (one for one in self._store.list_aside(history) if one not in names)
             history = next((one for one in aside if not folder.with_name(one).exists()), history)
-        waiting = _list_waiting(folder)
-        if self._store.has_other_changes(history, folder, waiting):
+        waiting, there = _list_waiting(folder), self._store.list_history(history)
+        self._ends[folder] = find_end(there)
+        if self._store.has_other_changes(there, folder, waiting):
             lost = self._home / LOST
             shutil.rmtree(lost, ignore_errors=True)
             self._move(folder, lost)

@@ -471,6 +471,30 @@ def test_changes_are_taken_after_a_restart_while_the_bucket_is_away(tmp_path: Pa
             rebuilt.spool("2")
 
 
+def test_a_survivor_that_began_without_the_bucket_does_not_write_beside_lost_changes(
+    tmp_path: Path,
+) -> None:
+    """It led once, and the cluster is rebuilt from it: its own segments show nothing wrong."""
+    with Cluster("raftkv", tmp_path) as cluster:
+        rebuilt = Rebuilt(cluster, tmp_path, AbsentStore())
+        survivor = rebuilt.former
+        with survivor.run():
+            wait_for(has_revision(survivor.archive, rebuilt.cluster_id, 2), 20, "it follows")
+        with rebuilt.next.run():
+            for value in ("kept", "lost 1", "lost 2"):
+                rebuilt.archive(value)
+        rebuilt.lose_changes()
+        rebuilt.store.problem, survivor.until_s = "it is away", 0
+        with survivor.run():
+            rebuilt.spool("kept")
+            rebuilt.store.problem = ""
+            wait_for(lambda: survivor.until_s, 20, "it has brought that")
+            rebuilt.put("other")
+            wait_for(lambda: rebuilt.has_begun_anew(survivor), 20, "it begins another archive")
+    restored = restore_values(survivor.archive, "app/before.tar.gz", tmp_path / "fetched")
+    assert restored == [b"kept", b"lost 1", b"lost 2"]
+
+
 class BreakingStore(FakeStore):
     """Fails after it has moved a segment, until the next second has begun."""
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archiver import KNOWN, Archiver
@@ -28,12 +29,31 @@ STEPS = 25
 KEPT = 3
 
 
+class BreakingStore(FakeStore):
+    """A bucket whose next move may end after so many objects."""
+
+    moves_left: int | None = None
+
+    def move(self, folder: str, target: str) -> None:
+        count, self.moves_left = self.moves_left, None
+        for name in sorted(self.list_names(folder))[:count]:
+            self.objects[f"{target}/{name}"] = self.objects.pop(f"{folder}/{name}")
+        if count is not None:
+            raise NeedsOperator("it is away")
+
+
+def make_archiver(home: Path, archive: ArchiveStore) -> Archiver:
+    """One that only brings what is on its machine."""
+    order = Archiving(Bucket("b", "a", "s"), "app", "", 1, KEPT, (), collects=False)
+    return Archiver(order, archive, home, Admin(Paths(charm=home, root=home)))
+
+
 class Story:
     """A cluster, and its bucket."""
 
     def __init__(self, seed: int, homes: Path) -> None:
         self.rng = random.Random(seed)
-        self.store = FakeStore()
+        self.store = BreakingStore()
         self.second = 1_800_000_000
         self.key = ""
         self.rows: list[Row] = []
@@ -72,14 +92,39 @@ class Story:
 
     def rebuild(self) -> None:
         self.rows = self.rows[: self.rng.randrange(len(self.rows) + 1)]
-        self.archive.set_aside(1, self.second)
+        self.store.moves_left = self.rng.choice((None, self.rng.randrange(4)))
+        try:
+            self.archive.set_aside(1, self.second)
+        except NeedsOperator:  # and its process ends
+            make_archiver(self.homes / "next", self.archive).run()
 
-    def lose_leader(self) -> None:
-        """Its last changes are nowhere else. The next leader may find nothing wrong in the bucket."""
-        home, count = self.homes / str(self.second), len(self.rows)
+    def make_folder(self) -> tuple[Path, Path]:
+        """The home of another machine, and its folder for the cluster."""
+        home = self.homes / str(self.second)
         folder = home / SPOOL / "1"
         folder.mkdir(parents=True)
         (folder / KNOWN).write_text(" ".join(self.archive.list_aside("1")))
+        return home, folder
+
+    def rebuild_unnoticed(self) -> None:
+        """The survivor goes on from its own segments: first with one that the bucket has, too."""
+        home, folder = self.make_folder()
+        kept = self.make_segment()
+        self.archive.put("1", *kept)
+        count = len(self.rows)
+        self.write()
+        self.rows = self.rows[:count]
+        self.second += 1
+        survivor = make_archiver(home, self.archive)
+        for name, data in (kept, self.make_segment()):
+            (folder / name).write_bytes(data)
+            survivor._bring()
+        if not folder.exists():  # it begins where the bucket ends, and finds another history
+            self.archive.set_aside(1, self.second)
+
+    def lose_leader(self) -> None:
+        """Its last changes are nowhere else. The next leader may find nothing wrong in the bucket."""
+        (home, folder), count = self.make_folder(), len(self.rows)
         name, data = self.make_segment()
         (folder / name).write_bytes(data)
         self.away.append((home, self.archive))
@@ -91,10 +136,8 @@ class Story:
         self.write()
 
     def come_back(self) -> None:
-        order = Archiving(Bucket("b", "a", "s"), "app", "", 1, KEPT, (), collects=False)
         while self.away:
-            home, archive = self.away.pop()
-            Archiver(order, archive, home, Admin(Paths(charm=home, root=home))).run()
+            make_archiver(*self.away.pop()).run()
 
     def change_key(self) -> None:
         self.has_changed_key = True
@@ -121,8 +164,8 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
-    steps += (story.lose_leader, story.come_back)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1), k=STEPS):
+    steps += (story.lose_leader, story.come_back, story.rebuild_unnoticed)
+    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1), k=STEPS):
         story.second += 1
         step()
     story.come_back()

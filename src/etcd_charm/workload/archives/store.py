@@ -172,9 +172,10 @@ class ArchiveStore:
 
     def list_segments(self, cluster_id: int) -> dict[Span, str]:
         """Return the names of a cluster's segments by their revisions."""
-        return self._list_history(name_history(cluster_id))
+        return self.list_history(name_history(cluster_id))
 
-    def _list_history(self, history: str) -> dict[Span, str]:
+    def list_history(self, history: str) -> dict[Span, str]:
+        """The same for any folder, also one that was set aside."""
         folder = self._name(history)
         return {
             span: f"{folder}/{name}"
@@ -203,12 +204,14 @@ class ArchiveStore:
         """Return the folders that a cluster's changes were set aside in, the first one first."""
         return [f"{name}.{second}" for second, name in self._list_ends() if name == history]
 
-    def has_other_changes(self, history: str, folder: Path, spans: Sequence[Span]) -> bool:
-        """Whether the bucket has other changes than some segments of a folder.
+    def has_other_changes(
+        self, segments: Mapping[Span, str], folder: Path, spans: Sequence[Span]
+    ) -> bool:
+        """Whether segments in the bucket have other changes than some of a folder.
 
         The last two segments that overlap, and can be read, are compared.
         """
-        there = sorted(self._list_history(history).items(), reverse=True) if spans else []
+        there = sorted(segments.items(), reverse=True)
         pairs = (
             (own, span, name)
             for own in reversed(spans)
@@ -229,7 +232,7 @@ class ArchiveStore:
         ``kept``: for how many snapshots changes are kept.
         """
         bases = self.list_bases(max(kept, LOOKED_AT), snapshot_id)
-        segments = {name: self._list_history(name) for name in {base.history for base in bases}}
+        segments = {name: self.list_history(name) for name in {base.history for base in bases}}
         found = [continue_base(base, segments[base.history]) for base in bases]
         return [one for one in found if one.last_revision > one.base.revision]
 
@@ -284,7 +287,7 @@ class ArchiveStore:
         """
         reached = 0
         while True:
-            segments = self._list_history(found.base.history)
+            segments = self.list_history(found.base.history)
             chain = find_chain(segments, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             try:
@@ -299,7 +302,7 @@ class ArchiveStore:
                         return
                     reached = header.last
             except NeedsOperator:
-                if self._list_history(found.base.history).keys() >= set(chain):
+                if self.list_history(found.base.history).keys() >= set(chain):
                     raise
             else:
                 return
