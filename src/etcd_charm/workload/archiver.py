@@ -362,7 +362,8 @@ class Archiver:
 
         collector = Collector(first, self._cluster_id, age_s=self._order.age_s)
         collector.newest = self._read_newest(folder, end)
-        collector.see(self._cluster_id, look)
+        cluster_id, look, _ = look_at_any(client)  # the bucket may have got later changes since
+        collector.see(cluster_id, look)
         self._first = first
 
         def report(text: str) -> None:

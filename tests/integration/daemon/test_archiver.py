@@ -124,6 +124,42 @@ def test_no_change_is_missing_when_the_bucket_was_away_and_the_leader_changed(
     assert not list(one.home.glob("changes/*/*.changes"))
 
 
+class SlowStore(FakeStore):
+    """Something happens before it lists a cluster's segments."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._turn = threading.Lock()
+        self.meanwhile: list[Callable[[], object]] = []
+
+    def list_names(self, folder: str) -> list[str]:
+        with self._turn:
+            while self.meanwhile and not folder.endswith("/changes"):
+                self.meanwhile.pop()()
+        return super().list_names(folder)
+
+
+def test_what_the_former_leader_brings_meanwhile_is_not_taken_for_lost(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    """Both archive for a while, until the former one has run its hook."""
+    store, slow = FakeStore(), SlowStore()
+    slow.objects = store.objects
+    one, two = Unit(cluster, tmp_path / "one", store), Unit(cluster, tmp_path / "two", slow)
+    with cluster.client() as client, one.run():
+        cluster_id = read_cluster_id(client)
+
+        def archive() -> None:
+            revision = client.put("k", "1")
+            wait_for(has_revision(one.archive, cluster_id, revision), 20, "it is in the bucket")
+
+        wait_for(lambda: one.until_s, 20, "it follows")
+        slow.meanwhile.append(archive)
+        with two.run():
+            wait_for(lambda: two.until_s, 20, "the next one follows")
+    assert not one.archive.list_aside(f"{cluster_id:x}")
+
+
 def test_a_compaction_that_was_faster_asks_for_a_snapshot(
     cluster: Cluster, tmp_path: Path
 ) -> None:
