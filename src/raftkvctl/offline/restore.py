@@ -34,6 +34,7 @@ from raftkv.snapshot.source import check_hash, database_bytes
 from raftkv.values import ClusterId, Member, MemberId
 from raftkvctl.offline.live_keys import count_live_keys
 from raftkvctl.offline.static_cluster import parse_static_cluster
+from raftkvctl.offline.whole_files import put_in_place
 from raftkvctl.options import UsageError
 from raftkvctl.progress import Progress, with_progress
 
@@ -190,7 +191,7 @@ def replay(path: Path, target: Path, continuation: Continuation) -> None:
     try:
         check_hash(path)
         write_replayed(path, partial_file, continuation)
-        partial_file.replace(target)
+        put_in_place(partial_file, target)
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
     finally:

@@ -12,6 +12,7 @@ from etcdwire import messages as m
 from kvclient import Client, KvClientError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
+from raftkvctl.offline.whole_files import put_in_place
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.past import archived
 from raftkvctl.progress import Progress
@@ -110,7 +111,7 @@ def _snapshot_save(options: Options, arguments: argparse.Namespace) -> int:
             _receive(client, file)
             file.flush()
             os.fsync(file.fileno())
-        partial.replace(arguments.file)
+        put_in_place(partial, arguments.file)
     except KvClientError as error:
         print(f"Error: {error.message}", file=sys.stderr)
         return EXIT_INTERRUPTED

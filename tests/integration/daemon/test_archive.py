@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import shutil
 import signal
@@ -181,6 +182,19 @@ def archived(
 def replay(archived: Archived, target: Path, *flags: str) -> str:
     files = (str(archived.snapshot), str(target), "--changes", str(archived.changes))
     return control("snapshot", "replay", *files, *flags)
+
+
+def test_the_name_of_a_replayed_snapshot_is_synced(
+    archived: Archived, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    target = tmp_path / "new.db"
+    synced: list[tuple[int, bool]] = []
+    monkeypatch.setattr(
+        os, "fsync", lambda one: synced.append((os.fstat(one).st_ino, target.exists()))
+    )
+    files = (str(archived.snapshot), str(target), "--changes", str(archived.changes))
+    assert run(["snapshot", "replay", *files]) == 0
+    assert synced[-2:] == [(target.stat().st_ino, False), (tmp_path.stat().st_ino, True)]
 
 
 def test_every_revision_comes_back_with_its_hash(archived: Archived, tmp_path: Path) -> None:

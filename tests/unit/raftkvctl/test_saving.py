@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -21,6 +23,32 @@ def test_a_snapshot_is_for_its_owner_only(tmp_path: Path) -> None:
         assert save(server, file) == 0
     assert file.stat().st_mode & 0o777 == 0o600
     assert list(tmp_path.iterdir()) == [file]
+
+
+def test_the_name_of_a_snapshot_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = tmp_path / "saved"
+    synced: list[tuple[int, bool]] = []
+    monkeypatch.setattr(
+        os, "fsync", lambda one: synced.append((os.fstat(one).st_ino, file.exists()))
+    )
+    with StrictServer(Line.answer) as server:
+        assert save(server, file) == 0
+    assert synced == [(file.stat().st_ino, False), (tmp_path.stat().st_ino, True)]
+
+
+@pytest.mark.parametrize(
+    ("number", "code"), [(errno.EINVAL, 0), (errno.EACCES, 0), (errno.EIO, 1)]
+)
+def test_a_directory_that_cannot_be_synced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, code: int
+) -> None:
+    def sync_files_only(descriptor: int) -> None:
+        if os.path.samestat(os.fstat(descriptor), tmp_path.stat()):
+            raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "fsync", sync_files_only)
+    with StrictServer(Line.answer) as server:
+        assert save(server, tmp_path / "saved") == code
 
 
 def test_what_fails_leaves_the_former_file_and_no_half(tmp_path: Path) -> None:
