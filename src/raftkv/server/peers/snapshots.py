@@ -12,6 +12,7 @@ import asyncio
 import json
 import logging
 import os
+import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
@@ -33,6 +34,10 @@ from raftkv.values import ClusterId, Index, MemberId, Term
 
 INSTALL_TIMEOUT_S: Final = 3600.0
 CONNECT_TIMEOUT_S: Final = 5.0
+PROBE_EVERY_S: Final = 5
+PROBES_MAX: Final = 4
+"""Nothing travels while a member installs its snapshot. Without probes, one whose machine went down
+meanwhile would be waited for, and get no entries, until ``INSTALL_TIMEOUT_S`` is over."""
 PIECE_BYTES: Final = 256 << 10
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 
@@ -81,6 +86,7 @@ async def send_snapshot(
     )
     front = {"index": spool.index, "term": spool.term, "leader_term": leader_term}
     try:
+        _probe_when_silent(writer)
         named = {**front, "id": spool.snapshot_id, "size": spool.size_bytes}
         await _write(writer, hello("snapshot", host, to, {"snapshot": named}))
         answer = json.loads(await asyncio.wait_for(reader.readline(), CONNECT_TIMEOUT_S))
@@ -99,6 +105,16 @@ async def send_snapshot(
         return bool(json.loads(answer).get("installed"))
     finally:
         writer.close()
+
+
+def _probe_when_silent(writer: asyncio.StreamWriter) -> None:
+    """Have the kernel ask whether the receiver's machine still knows this connection."""
+    with suppress(AttributeError, OSError):  # not Linux; or closed already
+        raw = writer.get_extra_info("socket")
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_EVERY_S)
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_EVERY_S)
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, PROBES_MAX)
 
 
 async def _send_file(writer: asyncio.StreamWriter, spool: Spool, offset: int, pace: Pace) -> None:

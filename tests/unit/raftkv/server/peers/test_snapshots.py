@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -25,6 +26,8 @@ from raftkv.server.process.pace import Pace
 from raftkv.values import Index, MemberId, Term
 
 PIECE_BYTES = 1000
+TCP_REPAIR = 19
+"""Of Linux: a socket in this mode closes without telling the other side."""
 
 
 def leader_of(told: asyncio.Queue[Any], *, takes_pages: bool) -> Any:
@@ -74,6 +77,40 @@ def test_a_member_that_hangs_up_during_a_pause_has_broken_off(
             loop.run_until_complete(send())
     finally:
         loop.close()
+
+
+def test_a_machine_that_goes_down_while_it_installs_is_not_waited_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(snapshots, "PROBE_EVERY_S", 1)
+    monkeypatch.setattr(snapshots, "INSTALL_TIMEOUT_S", 30)
+    with socket.socket() as probe:
+        try:
+            probe.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+        except OSError:
+            pytest.skip("only root can end a connection without a word")
+    path = tmp_path / "spool"
+    path.write_bytes(bytes(PIECE_BYTES))
+    spool = Spool(path, "1a", Index(1), Term(1), PIECE_BYTES)
+    host = SimpleNamespace(cluster_id=1, member_id=1)
+
+    async def go_down(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readline()
+        await reader.readline()
+        writer.write(b'{"ok": true, "offset": 0}\n')
+        await reader.readexactly(4 + PIECE_BYTES + 4)
+        raw = writer.get_extra_info("socket")
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)  # nothing is sent again
+        raw.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+        writer.transport.abort()
+
+    async def send() -> None:
+        async with await asyncio.start_server(go_down, "127.0.0.1", 0) as server:
+            url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            await send_snapshot(host, MemberId(2), url, spool, Term(1), None, Pace(0, lambda: 0))
+
+    with closing(new_event_loop()) as loop, pytest.raises(ConnectionResetError):
+        loop.run_until_complete(send())
 
 
 def test_who_has_no_room_for_a_copy_hands_over_once_and_waits(tmp_path: Path) -> None:
