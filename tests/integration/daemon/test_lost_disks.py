@@ -169,6 +169,29 @@ def test_another_clusters_peer_is_noticed_before_anything_is_written(tmp_path: P
         assert not (tmp_path / "new").exists()
 
 
+def test_a_restored_member_does_not_apply_its_former_log(tmp_path: Path) -> None:
+    wal, snapshot = tmp_path / "wal", tmp_path / "snapshot"
+    with Cluster("raftkv", tmp_path, flags=[f"--wal-dir={wal}"]) as cluster:
+        (member,) = cluster.members
+        with cluster.client() as client:
+            client.put(b"state", b"good")
+            with snapshot.open("wb") as file:
+                client.snapshot(file.write)
+            client.delete(b"state")
+        member.stop()
+        shutil.rmtree(tmp_path / "m0")
+        peer = member.peer_url
+        target = Target("m0", tmp_path / "m0", None, f"m0={peer}", "etcd-cluster", peer)
+        restore(snapshot, target, skip_hash_check=False)
+        assert "is from before that: move it away" in start_refused(member)
+        wal.rename(tmp_path / "former")
+        for _ in range(2):
+            cluster.start_members()
+            with cluster.client() as client:
+                assert client.get(b"state") == b"good"
+            member.kill()
+
+
 def is_stored(store: Path, value: bytes) -> bool:
     environment = Environment(store, readonly=True)
     try:

@@ -52,6 +52,8 @@ from raftkv.watch.history_v2 import decode_row
 _INCARNATION: Final = "incarnation"
 _INCARNATION_DIGITS: Final = 20
 _DIVERGED: Final = "diverged"
+_FOUNDING_TERM: Final = bootstrap_hard_state(1).term
+"""Of a restored store, and of its log, until the member is started."""
 
 
 class StoreView:
@@ -143,6 +145,14 @@ def _explain_missing_log(config: Config) -> ConfigError:
     )
 
 
+def _explain_former_log(config: Config) -> ConfigError:
+    """The same flags give the same IDs: the log's entries would be applied to the snapshot again."""
+    return ConfigError(
+        f"--data-dir {config.data_dir} was restored from a snapshot, but the log in {config.wal_dir} "
+        "is from before that: move it away and start again; nothing was changed"
+    )
+
+
 def exchange_stores(member: Path, new: Path) -> None:
     """Put another store in the place of ``store``, which becomes ``store.old``; durable once the
     directory is synced.
@@ -223,7 +233,7 @@ def open_files(config: Config, progress: StartProgress) -> Opened:
     """Open what is there and rebuild the state in memory.
 
     Raises:
-        ConfigError: store and log belong to different members.
+        ConfigError: store and log do not belong together.
         StorageError: the files are unreadable, damaged or in use, or the disk takes nothing.
     """
     try:
@@ -260,6 +270,8 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         )
     machine, applied, term, state = load_machine(view, kv)
     hard_state = contents.hard_state
+    if term == _FOUNDING_TERM < hard_state.term and not (member / _INCARNATION).exists():
+        raise _explain_former_log(config)
     boot = Boot(
         member_id=MemberId(metadata.member_id),
         incarnation=next_incarnation(member),
