@@ -308,6 +308,11 @@ class Driver:
         self._inputs.append(happened)
         self._schedule()
 
+    @property
+    def takes_entries(self) -> bool:
+        """See ``peers.PeersOwner``."""
+        return not self._log.is_overloaded
+
     def feed_messages(self, received: list[Input]) -> None:
         """Take the messages that one peer sent together."""
         self._inputs += received

@@ -174,6 +174,34 @@ def test_a_full_leader_hands_over_and_the_cluster_goes_on(tmp_path: Path) -> Non
         check_all(first, acknowledged)
 
 
+def test_a_full_follower_does_not_keep_all_writes_in_memory(tmp_path: Path) -> None:
+    with (
+        small_disk(tmp_path / "m2", size_mib=900) as disk,
+        Cluster("raftkv", tmp_path, size=3) as cluster,
+        cluster.client(cluster.endpoints[:1]) as client,
+        Client(cluster.endpoints[2:], timeout_s=3) as impatient,
+    ):
+        cluster.lead(cluster.members[0])
+        filler = fill(disk, left_bytes=1 << 20)
+        written_mib = 0
+
+        def keeps_up() -> bool:
+            try:
+                return impatient.get(b"last") == b"%d" % written_mib
+            except KvClientError:
+                return False
+
+        while written_mib < 100 or keeps_up():
+            assert written_mib < 300, "it has taken all of them"
+            for _ in range(20):
+                client.put(b"large", bytes(1 << 20))
+            written_mib += 20
+            client.put(b"last", b"%d" % written_mib)
+        filler.unlink()
+        wait_for(keeps_up, 60, "it has caught up")
+        wait_for(lambda: is_written(impatient), 20, "it takes writes")
+
+
 @contextlib.contextmanager
 def lagging_cluster(tmp_path: Path) -> Iterator[tuple[Cluster, Client]]:
     """One whose third member was away for so long that it needs a copy of the state, of 30 MB."""

@@ -119,6 +119,8 @@ class LogThread(_Worker):
         self._latest_s = latest_s
         self.is_out_of_space = False
         """Writes wait for space; ``wake`` lets them try again."""
+        self.is_overloaded = False
+        """More than ``BACKLOG_BYTES`` wait for space: a follower should take no further entries."""
         self._is_kept_unwanted = False
         self._busy = threading.Lock()
         self._latest = LatestSyncs()
@@ -199,8 +201,14 @@ class LogThread(_Worker):
                 except NoSpaceError:
                     queue.extendleft(reversed([*writes, *((trim,) if trim else ())]))
                     self.is_out_of_space = True
+                    self.is_overloaded = self._count_waiting_bytes() > BACKLOG_BYTES
                     return
-            self.is_out_of_space = False
+            self.is_out_of_space = self.is_overloaded = False
+
+    def _count_waiting_bytes(self) -> int:
+        waiting = tuple(self._queue)  # the loop adds to it meanwhile
+        writes = (item for item in waiting if not isinstance(item, _Trim))
+        return sum(len(one.data) + ROW_OVERHEAD_BYTES for write in writes for one in write.entries)
 
 
 @changeable

@@ -50,6 +50,10 @@ class PeersOwner(Protocol):
     member_id: MemberId
     figures: Figures
 
+    @property
+    def takes_entries(self) -> bool:
+        """False while too many wait in memory for space in the log."""
+
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
 
@@ -224,6 +228,8 @@ class Peers:
             elif type(message) is AppendReply:
                 self._note_append(sender, message.match)
             elif type(message) is Append:
+                if not self._owner.takes_entries:
+                    continue  # as if lost; a rejection would have the leader send it again at once
                 self.figures.appends_received.note(time.monotonic(), message.size_bytes)
             elif type(message) in _QUESTIONS and sender in self._links:
                 self._links[sender].be_prompt()
