@@ -8,6 +8,7 @@
 | end | SHA-256 of everything before it |
 
 A block is its size, its size as stored, and its content, compressed by zlib. Numbers are big-endian.
+Behind its compressed content block 0 may have a link (``make_link``), which earlier versions skip.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ import hashlib
 import re
 import struct
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from etcdwire import limits
-from etcdwire.changes.rows import Row, decode_rows, encode_rows, revision_of
+from etcdwire.changes.rows import Row, change_of, decode_rows, encode_rows, revision_of
 from etcdwire.data_classes import frozen
 
 FORMAT: Final = 1
@@ -87,6 +88,19 @@ class Segment:
     """Granted seconds by lease; 0 for one that had ended before it was asked for."""
     blocks: tuple[bytes, ...]
     """Rows, as they are stored."""
+    link: bytes = b""
+    """To the revision before its first one; empty if the archiver did not know that."""
+
+    def follows(self, earlier: Segment) -> bool:
+        """Whether it may be of one history with a segment that ends before it, or within it.
+
+        Raises:
+            SegmentError: the rows of one are not what its header says.
+        """
+        revision = earlier.header.last
+        if self.header.first > revision:
+            return not self.link or self.link == make_link(earlier.rows(), revision)
+        return make_link(self.rows(), revision) == make_link(earlier.rows(), revision)
 
     def read_last(self) -> list[Row]:
         """The rows of the last revision."""
@@ -100,7 +114,7 @@ class Segment:
         """
         revision = self.header.first
         for block in self.blocks:
-            for row in decode_rows(_unpack(block)):
+            for row in decode_rows(_unpack(block)[0]):
                 if revision_of(row) != revision:
                     revision += 1
                     if revision_of(row) != revision:
@@ -113,8 +127,9 @@ class Segment:
 class SegmentBuilder:
     """A segment that grows. What is complete of it is compressed at once."""
 
-    def __init__(self, cluster_id: int) -> None:
+    def __init__(self, cluster_id: int, link: bytes = b"") -> None:
         self.cluster_id = cluster_id
+        self._link = link
         self.first = 0
         self.last = 0
         self.size_bytes = 0
@@ -148,7 +163,8 @@ class SegmentBuilder:
         header = segment.header
         if self.last and header.first != self.last + 1:
             raise SegmentError(f"begins at revision {header.first}, not at {self.last + 1}")
-        self.first = self.first or header.first
+        if not self.first:
+            self.first, self._link = header.first, segment.link
         self.last = header.last
         self._moments += segment.moments
         self._blocks += segment.blocks
@@ -168,11 +184,22 @@ class SegmentBuilder:
         index += [_LEASE.pack(*lease) for lease in sorted(leases.items())]
         seconds = min(self._moments).second, max(self._moments).second
         head = _HEADER.pack(_MAGIC, FORMAT, self.cluster_id, self.first, self.last, *seconds)
-        parts = [head, _CRC.pack(zlib.crc32(head)), _pack(b"".join(index)), *self._blocks]
+        first_block = _pack(b"".join(index), self._link)
+        parts = [head, _CRC.pack(zlib.crc32(head)), first_block, *self._blocks]
         digest = hashlib.sha256()
         for part in parts:
             digest.update(part)
         return b"".join((*parts, digest.digest()))
+
+
+def make_link(rows: Iterable[Row], revision: int) -> bytes:
+    """The SHA-256 of the changes of a revision, in any order; empty if it is not among the rows.
+
+    A cluster that is rebuilt keeps its ID and uses revisions again, so names do not tell whether two
+    segments are of one history.
+    """
+    changes = sorted(change_of(row) for row in rows if revision_of(row) == revision)
+    return hashlib.sha256(encode_rows(changes)).digest() if changes else b""
 
 
 def join_leases(earlier: Mapping[int, int], later: Mapping[int, int]) -> dict[int, int]:
@@ -220,14 +247,14 @@ def decode_segment(data: bytes) -> Segment:
     if end < HEADER_BYTES or hashlib.sha256(memoryview(data)[:end]).digest() != data[end:]:
         raise SegmentError("is damaged or cut short: its checksum does not match")
     index, *blocks = _split(data, end)
-    raw = _unpack(index)
+    raw, link = _unpack(index)
     moments_count, leases_count = _COUNTS.unpack_from(raw)
     leases_at = _COUNTS.size + moments_count * _MOMENT.size
     if leases_at + leases_count * _LEASE.size != len(raw) or not moments_count:
         raise SegmentError("is damaged: its index has another size")
     moments = map(Moment._make, _MOMENT.iter_unpack(raw[_COUNTS.size : leases_at]))
     leases = dict(_LEASE.iter_unpack(raw[leases_at:]))
-    return Segment(header, tuple(moments), leases, tuple(blocks))
+    return Segment(header, tuple(moments), leases, tuple(blocks), link)
 
 
 def _split(data: bytes, end: int) -> list[bytes]:
@@ -245,13 +272,13 @@ def _split(data: bytes, end: int) -> list[bytes]:
     return blocks
 
 
-def _pack(content: bytes) -> bytes:
-    stored = zlib.compress(content, _LEVEL)
+def _pack(content: bytes, behind: bytes = b"") -> bytes:
+    stored = zlib.compress(content, _LEVEL) + behind
     return _BLOCK.pack(len(content), len(stored)) + stored
 
 
-def _unpack(block: bytes) -> bytes:
-    """The content of a block, of which never more than it claims is unpacked.
+def _unpack(block: bytes) -> tuple[bytes, bytes]:
+    """The content of a block, of which never more than it claims is unpacked, and what is behind it.
 
     Raises:
         SegmentError: it claims too much, or another size than it has.
@@ -267,4 +294,4 @@ def _unpack(block: bytes) -> bytes:
         raise SegmentError(f"is damaged: {error}") from None
     if not is_whole:
         raise SegmentError("is damaged: a block has another size than it says")
-    return content
+    return content, unpacking.unused_data

@@ -12,7 +12,7 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from etcdwire.changes.rows import Row, revision_of
-from etcdwire.changes.segments import SegmentBuilder, join_leases, name_segment
+from etcdwire.changes.segments import SegmentBuilder, join_leases, make_link, name_segment
 from etcdwire.data_classes import changeable
 from kvclient.archive.errors import ArchiveError, DivergedError
 
@@ -133,7 +133,10 @@ class Collector:
         if self._builder is None:
             self._due_s = now_s + self.age_s * WAIT_SHARE
         # Ctrl-C may raise in the middle: then there is no segment, rather than half a revision.
-        builder, self._builder = self._builder or SegmentBuilder(self.cluster_id), None
+        builder = self._builder or SegmentBuilder(
+            self.cluster_id, make_link(self.newest, first - 1)
+        )
+        self._builder = None
         for part, seen in self._date(rows, Look(last, now_s, now_s, second)):
             is_set_back = seen.second < self.second - SILENT_S
             self.second = seen.second if is_set_back else max(self.second, seen.second)

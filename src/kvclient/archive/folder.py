@@ -7,6 +7,7 @@ import fcntl
 import os
 import tempfile
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
@@ -33,8 +34,8 @@ from kvclient.archive.times import format_time
 _PARTIAL: Final = ".part"
 _REMEDY: Final = "name that one to go there, or begin with a snapshot from behind the gap"
 _FOREIGN: Final = (
-    "has another revision {} than what comes before it: a cluster was restored, and one archive has "
-    "its history from before and after"
+    "has another revision {} than what comes before it: a cluster was restored or rebuilt, and one "
+    "archive has its history from before and after"
 )
 
 
@@ -270,7 +271,25 @@ class History:
                 f"at {format_time(after.second)}, and may have been made before or after: name the "
                 "revision instead"
             )
+        for one, two in pairwise(self._chain):
+            if one.last == revision:  # only the next one says that it was still the last by then
+                earlier, later = self._read(one), self._read(two)
+                if earlier is None or later is None:
+                    return self.find_revision(second)
+                self._demand_continued(earlier, later)
         return revision
+
+    def _demand_continued(self, earlier: Segment, later: Segment) -> None:
+        """Refuse neighbours in the chain that are of two histories.
+
+        Raises:
+            ArchiveError: they are.
+        """
+        end = earlier.header.last
+        with contextlib.suppress(ValueError):  # who reads their rows hears of that
+            if not later.follows(earlier):
+                path = self._path(Span(later.header.first, later.header.last))
+                raise ArchiveError(self.describe_end(end, f"{path} {_FOREIGN.format(end)}"))
 
     def _find_passes(self, second: int) -> list[_Pass]:
         """Where the archiver's calendar came to a second: more than once if it was set back."""
@@ -313,16 +332,19 @@ class History:
         """The segments up to one that has a revision; ``remedy`` is for who needs one that is damaged.
 
         Raises:
-            ArchiveError: a file is damaged, and no other one has its changes.
+            ArchiveError: a file is damaged, and no other one has its changes; or it is of another
+                history than the one before it.
         """
-        count = 0
+        count, earlier = 0, None
         while count < len(self._chain):
             segment = self._read(self._chain[count])
             if segment is not None:
+                if earlier is not None:
+                    self._demand_continued(earlier, segment)
                 yield segment
                 if segment.header.last >= last:
                     return
-                count += 1
+                count, earlier = count + 1, segment
             elif self.last_revision < last:
                 raise ArchiveError(f"{self.describe_end()}: {remedy}")
 

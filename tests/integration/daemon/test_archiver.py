@@ -26,6 +26,7 @@ from etcdwire.hot import encode_key_value
 from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from kvclient import Client
+from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History, list_spans
 from tests.integration.daemon.test_standby import standby_command
@@ -424,6 +425,37 @@ def test_lost_changes_that_come_first_are_not_continued(
         wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
     restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
     assert restored == [b"lost 1", b"lost 2"]
+
+
+class LateStore(FakeStore):
+    """Something happens before its first object arrives."""
+
+    def __init__(self, objects: dict[str, bytes], meanwhile: Callable[[], None]) -> None:
+        super().__init__()
+        self.objects, self._meanwhile = objects, [meanwhile]
+
+    def write(self, name: str, data: bytes) -> None:
+        if self._meanwhile:
+            self._meanwhile.pop()()
+        super().write(name, data)
+
+
+def test_a_restore_refuses_lost_changes_that_came_at_the_same_time_as_others(
+    rebuilt: Rebuilt, tmp_path: Path
+) -> None:
+    """Both units have found nothing of the other one in the bucket."""
+
+    def archive_others() -> None:
+        with rebuilt.next.run():
+            for value in ("1", "2", "3"):
+                rebuilt.archive(value)
+
+    spool_lost_changes(rebuilt)
+    rebuilt.former.archive = ArchiveStore(LateStore(rebuilt.store.objects, archive_others), "app")
+    with rebuilt.former.run(collects=False) as thread:
+        thread.join()
+    with pytest.raises(ArchiveError, match="has another revision 4 than what comes before it"):
+        restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
 
 
 def test_a_machine_that_comes_back_leaves_the_new_archive_alone(

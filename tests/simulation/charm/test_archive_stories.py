@@ -4,6 +4,7 @@ A seed is one story of a bucket. Each value is written once, so a mix of two his
 """
 
 import random
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -18,8 +19,9 @@ from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
-from etcdwire.changes.segments import SegmentBuilder, name_segment
+from etcdwire.changes.segments import SegmentBuilder, make_link, name_segment
 from etcdwire.hot import encode_key_value
+from kvclient.archive import ArchiveError
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
 from tests.unit.etcd_charm.fake_engine import FakeStore
@@ -74,7 +76,7 @@ class Story:
         self.archive.put("1", *self.make_segment())
 
     def make_segment(self) -> tuple[str, bytes]:
-        builder = SegmentBuilder(1)
+        builder = SegmentBuilder(1, make_link(self.rows, len(self.rows) + 1))
         for _ in range(self.rng.randrange(1, 4)):
             revision = len(self.rows) + 2
             value = encode_key_value(b"k", 2, revision, revision - 1, b"%d" % self.second, 0)
@@ -172,3 +174,25 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     for number, found in enumerate(story.archive.list_restorable()):
         if story.archive.has_key(found):
             story.check(found, tmp_path / str(number))
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
+    story = Story(seed, tmp_path / "machines")
+    story.write()
+    story.take_snapshot()
+    kept, histories, segments = story.rows, [], []
+    for _ in ("lost", "present"):
+        story.rows = list(kept)
+        for _ in range(story.rng.randrange(1, 5)):
+            story.second += 1
+            segments.append(story.make_segment())
+        histories.append(story.rows)
+    for segment in story.rng.sample(segments, len(segments)):
+        story.archive.put("1", *segment)
+    (found,) = story.archive.list_restorable()
+    story.archive.fetch(found, tmp_path)
+    for last in range(found.base.revision, found.last_revision + 1):
+        with suppress(ArchiveError):
+            restored = [*kept, *History(tmp_path, found.base.revision).rows(last, kept[-1])]
+            assert restored in [rows[: last - 1] for rows in histories]

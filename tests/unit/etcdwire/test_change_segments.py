@@ -21,6 +21,7 @@ from etcdwire.changes.segments import (
     Span,
     decode_header,
     decode_segment,
+    make_link,
     name_segment,
     parse_name,
 )
@@ -155,3 +156,21 @@ def test_names_say_the_revisions() -> None:
     assert name_segment(9, 9) < name_segment(10, 10)
     assert parse_name(f".{name}.part") is None
     assert parse_name("notes.txt") is None
+
+
+def test_a_link_tells_of_all_changes_of_one_revision() -> None:
+    rows = make_rows(6, [b"a", b"b"])
+    link = make_link(rows, 6)
+    assert link == make_link([*make_rows(5, [b"c"]), *reversed(rows)], 6)
+    assert link != make_link(make_rows(6, [b"other", b"b"]), 6)
+    assert not make_link(rows, 7)
+
+
+def test_a_joined_segment_has_the_link_of_its_first_part() -> None:
+    joined = SegmentBuilder(0xAB)
+    links = [make_link(make_rows(revision, []), revision) for revision in (6, 7)]
+    for revision, link in enumerate(links, 7):
+        builder = SegmentBuilder(0xAB, link)
+        builder.add(make_rows(revision, []), 1000)
+        joined.join(decode_segment(builder.finish({})))
+    assert decode_segment(joined.finish({})).link == links[0]

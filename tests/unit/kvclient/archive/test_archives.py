@@ -16,6 +16,7 @@ from etcdwire.changes.segments import (
     SegmentBuilder,
     Span,
     decode_segment,
+    make_link,
     name_segment,
 )
 from etcdwire.hot import encode_key_value
@@ -39,12 +40,16 @@ def keep(
     cluster: int = 1,
     late: bool = False,
     value: bytes = b"",
+    is_linked: bool = False,
 ) -> Path:
     """A segment of a revision a second."""
-    builder = SegmentBuilder(cluster)
-    for revision in range(first, last + 1):
-        row = encode_key_value(b"k", 2, revision, revision - 1, value, 0)
-        builder.add([(revision << 21, row)], DAY + revision, is_late=late)
+    before, *rows = (
+        (revision << 21, encode_key_value(b"k", 2, revision, revision - 1, value, 0))
+        for revision in range(first - 1, last + 1)
+    )
+    builder = SegmentBuilder(cluster, make_link([before], first - 1) if is_linked else b"")
+    for row in rows:
+        builder.add([row], DAY + revision_of(row), is_late=late)
     name = name_segment(first, last)
     write_segment(folder, name, builder.finish({}))
     return folder / name
@@ -251,6 +256,32 @@ def test_two_histories_of_one_cluster_are_refused(tmp_path: Path) -> None:
     newest = next(History(tmp_path, 5).rows(6))
     with pytest.raises(ArchiveError, match="a cluster was restored"):
         list(History(tmp_path, 6).rows(9, (newest[0], b"of the snapshot")))
+
+
+@pytest.mark.parametrize("first", [5, 7])
+def test_nobody_reads_from_one_history_into_another(tmp_path: Path, first: int) -> None:
+    keep(tmp_path, 2, 6, value=b"lost")
+    keep(tmp_path, first, 9, is_linked=True)
+    refusal = f"{name_segment(first, 9)} has another revision 6"
+    history = History(tmp_path, 3)
+    with pytest.raises(ArchiveError, match=refusal):
+        list(history.rows(7))
+    with pytest.raises(ArchiveError, match=refusal):
+        list(read_archived(history, b"k", b""))
+    with pytest.raises(ArchiveError, match=refusal):
+        history.find_revision(DAY + 7)
+    assert refusal in verify(tmp_path).foreign[0]
+    assert history.find_revision(DAY + 6) == 5
+    assert len(list(history.rows(6))) == 3
+    assert len(list(History(tmp_path, 7).rows(9))) == 2, "a later snapshot is continued"
+
+
+def test_segments_with_and_without_links_are_one_history(tmp_path: Path) -> None:
+    for first, is_linked in ((2, False), (4, True), (6, True), (8, False)):
+        keep(tmp_path, first, first + 1, is_linked=is_linked)
+    history = History(tmp_path, 1)
+    assert [revision_of(row) for row in history.rows(9)] == list(range(2, 10))
+    assert [history.find_revision(DAY + last + 1) for last in (3, 5, 7)] == [3, 5, 7]
 
 
 def test_a_renamed_segment_does_not_count(tmp_path: Path) -> None:
