@@ -44,7 +44,8 @@ def append_batch(
     change = _decode_only_change(data)
     refusal = _find_change_refusal(role, membership, change)
     if refusal is None and settings.guards_quorum and _costs_quorum(role, membership, change):
-        refusal = ChangeRefusal.COSTS_QUORUM
+        is_promotion = change.kind is MembershipChangeKind.PROMOTE  # callers know to ask again
+        refusal = ChangeRefusal.LEARNER_NOT_READY if is_promotion else ChangeRefusal.COSTS_QUORUM
     if refusal is not None:
         return Rejection.INVALID_CHANGE, refusal.value
     index = role.append(kind, data, zlib.crc32(data))
@@ -73,6 +74,8 @@ def _costs_quorum(role: Leader, membership: MembershipTable, change: MembershipC
         return not has_quorum(sorted(voters - {member_id}), voters - silent)
     if change.kind is MembershipChangeKind.ADD_VOTER and len(voters) > 1:
         return not has_quorum([*voters, member_id], voters - silent)
+    if change.kind is MembershipChangeKind.PROMOTE:
+        return not has_quorum([*voters, member_id], {*voters, member_id} - silent)
     return False
 
 
