@@ -8,7 +8,10 @@
 | end | SHA-256 of everything before it |
 
 A block is its size, its size as stored, and its content, compressed by zlib. Numbers are big-endian.
-Behind its compressed content block 0 may have a link (``make_link``), which earlier versions skip.
+
+Behind its compressed content block 0 may have a link (``make_link``), which begins with a version of its
+own. Readers skip a link that they do not know, and the format stays 1: a charm archives with its own
+code, but restores with an attached engine, which may be older.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from etcdwire.changes.rows import Row, change_of, decode_rows, encode_rows, revi
 from etcdwire.data_classes import frozen
 
 FORMAT: Final = 1
+LINK_VERSION: Final = b"\x01"
 BLOCK_BYTES_MAX: Final = (1 << 30) + (1 << 22)
 """The largest request that a server may take, and what comes before it; a block that claims more is
 not unpacked.
@@ -199,7 +203,7 @@ def make_link(rows: Iterable[Row], revision: int) -> bytes:
     segments are of one history.
     """
     changes = sorted(change_of(row) for row in rows if revision_of(row) == revision)
-    return hashlib.sha256(encode_rows(changes)).digest() if changes else b""
+    return LINK_VERSION + hashlib.sha256(encode_rows(changes)).digest() if changes else b""
 
 
 def join_leases(earlier: Mapping[int, int], later: Mapping[int, int]) -> dict[int, int]:
@@ -247,7 +251,8 @@ def decode_segment(data: bytes) -> Segment:
     if end < HEADER_BYTES or hashlib.sha256(memoryview(data)[:end]).digest() != data[end:]:
         raise SegmentError("is damaged or cut short: its checksum does not match")
     index, *blocks = _split(data, end)
-    raw, link = _unpack(index)
+    raw, behind = _unpack(index)
+    link = behind if behind.startswith(LINK_VERSION) else b""
     moments_count, leases_count = _COUNTS.unpack_from(raw)
     leases_at = _COUNTS.size + moments_count * _MOMENT.size
     if leases_at + leases_count * _LEASE.size != len(raw) or not moments_count:

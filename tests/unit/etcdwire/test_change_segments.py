@@ -174,3 +174,24 @@ def test_a_joined_segment_has_the_link_of_its_first_part() -> None:
         builder.add(make_rows(revision, []), 1000)
         joined.join(decode_segment(builder.finish({})))
     assert decode_segment(joined.finish({})).link == links[0]
+
+
+def test_a_segment_of_the_release_47ef7f0_is_read_and_continued() -> None:
+    released = bytes.fromhex(
+        "6b766368616e6765000100000000000000ab0000000000000007000000000000000700000000000003e80000"
+        "0000000003e830d4c5a8000000290000001d78016360606064806020c5fc024880003b8462606085326c0019"
+        "3901360000001400000019780163600082070c8c4092838b253d3f2f55821d0015a802c029e526db651d3ee0"
+        "fc6d734ced55648cef640cd3bd3177a6843828af38c8fdb2"
+    )
+    segment = decode_segment(released)
+    assert (list(segment.rows()), segment.leases) == (make_rows(7, []), {5: 60})
+    assert segment.follows(decode_segment(build(6, 1)))
+    builder = SegmentBuilder(0xAB, make_link(make_rows(7, []), 7))
+    builder.add(make_rows(8, []), 1001)
+    assert decode_segment(builder.finish({})).follows(segment)
+
+
+def test_a_link_of_a_later_version_is_skipped() -> None:
+    builder = SegmentBuilder(0xAB, b"\x02" + bytes(32))
+    builder.add(make_rows(8, []), 1001)
+    assert decode_segment(builder.finish({})).follows(decode_segment(build(7, 1)))
