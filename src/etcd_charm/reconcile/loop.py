@@ -26,6 +26,7 @@ from etcd_charm.cluster.steps import (
     MEMBERSHIP_STEPS,
     Plan,
     Step,
+    StopForRebuild,
     Waiting,
     WokenBy,
 )
@@ -37,6 +38,7 @@ from etcd_charm.reconcile.relations.backups import (
     look_at_bucket,
     request_bucket,
 )
+from etcd_charm.reconcile.relations.branches import show_revision
 from etcd_charm.reconcile.relations.client_answers import ClientAnswers
 from etcd_charm.reconcile.relations.monitoring import Monitoring
 from etcd_charm.reconcile.relations.publish import Publisher
@@ -341,7 +343,7 @@ class Reconciler:
             # The look after the step met an election, whose end no event announces.
             reason = "waiting for an election to end"
             plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, ELECTION_S))
-        if not facts.is_dying and facts.restore is None and facts.rebuild is None:
+        if not facts.is_dying and facts.restore is None:
             keep_archiver(self._charm, self._workload, facts)
         facts = look_at_bucket(self._charm, self._workload, facts)
         catch_up(self._workload, facts)
@@ -363,6 +365,9 @@ class Reconciler:
         done: list[Step] = []
         for step in plan.steps:
             logger.info("step: %s", step)
+            if isinstance(step, StopForRebuild):
+                revision = self._workload.read_revision([facts.serving_url])
+                show_revision(self._charm, step.rebuild_id, revision)
             try:
                 self._workload.execute(step, facts.view)
             except Retry as obstacle:

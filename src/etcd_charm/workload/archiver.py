@@ -1,18 +1,19 @@
-"""The archiver of a unit: ``python -m etcd_charm.workload.archiver CHARM-DIRECTORY``.
+"""The archiver of a unit: ``python -m etcd_charm.workload.archiver CHARM-DIRECTORY UNIT``.
 
 One thread follows the cluster and writes segments to a folder here; the other brings them into the
 bucket, oldest first, and deletes them here. So a bucket that is away for hours costs nothing but
 room, of which there is a limit; then the changes wait in the cluster's own history. Who was the
 leader brings what is left and ends.
 
-That may be long after a rebuild, which has used the same revisions for other changes. So after a
-start, a failure or a quiet time, the folders here are first compared with the bucket; and from then
-on as long as the bucket is ahead of them.
+Each history of the cluster has its folder, here and in the bucket, and the order names the present
+one. So changes that come long after a rebuild go to the history that they were made in. A cluster may
+also leave its history without a rebuild, as when its disks are rolled back: the archiver then takes no
+more changes, and asks the charm for another branch.
 """
 
 import contextlib
 import json
-import math
+import os
 import shutil
 import signal
 import sys
@@ -23,24 +24,25 @@ from dataclasses import asdict, replace
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.interfaces.histories import name_history
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order, read_report
-from etcd_charm.workload.archives.store import ArchiveStore, Base, continue_base, name_history
+from etcd_charm.workload.archives.store import ArchiveStore, Restorable
 from etcd_charm.workload.backups.object_store import ObjectStore
-from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
+from etcd_charm.workload.engines.interface import Archiving
+from etcd_charm.workload.engines.service import schedule_wake
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
-from etcdwire.data_classes import frozen
 from etcdwire.messages import RangeRequest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_end
-from kvclient.archive.collector import Collector, Look
+from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, list_spans, write_segment
 from kvclient.archive.following import Following, look_at_any
@@ -49,8 +51,6 @@ END: Final = "end"
 """The last revision that went from here to the bucket."""
 NEWEST: Final = "newest"
 """The last of the segments that went: the cluster is known by it while the bucket is away."""
-KNOWN: Final = "known"
-"""The cluster's archives that had been set aside when a folder here was begun."""
 LOST: Final = "lost"
 """Beside the folders: the last one whose revisions the bucket has with other changes."""
 JOINED: Final = 64
@@ -66,17 +66,7 @@ CARE_S: Final = 3600.0
 """Between two looks for changes that no snapshot needs."""
 LACKING_S: Final = 60.0
 """Between two looks for a snapshot while there is none."""
-QUIET_S: Final = 60.0
-"""After so long without a segment for the bucket, another archiver may have been there."""
-
-
-@frozen
-class Loss:
-    """A cluster has lost archived changes."""
-
-    cluster_id: int
-    moves: int
-    """``Archiver._moves`` when it was compared: after a further one it is compared again."""
+WAKE_S: Final = 5
 
 
 class Archiver:
@@ -89,9 +79,14 @@ class Archiver:
         home: Path,
         admin: Admin,
         show: Callable[[int], None] = lambda _: None,
+        wake: Callable[[], None] = lambda: None,
     ) -> None:
-        """``show`` gets the second until which every change is in the bucket, now and then."""
+        """``show`` gets the second until which every change is in the bucket, now and then.
+
+        ``wake`` has a hook read the report.
+        """
         self._show = show
+        self._wake = wake
         self._kept_s = 0
         """Until then every change is here, or in the bucket."""
         self._order = order
@@ -103,28 +98,24 @@ class Archiver:
         self._following: Following | None = None
         self._report = read_report(home)
         """As it stands in the file, so that what the process before has said is taken back."""
-        self._cluster_id = 0
-        self._loss: Loss | None = None
-        """No changes are taken until the lost ones are set aside."""
-        self._first = 0
-        """Since this revision no change is missing."""
+        self._reporting = threading.Lock()
+        self._begin_at = ("", 0)
+        """The history whose changes are taken, and since which revision none is missing."""
         self._retired_at = 0
         """The revision of a cluster that has retired, once it has told all that it will."""
-        self._moves = self._begun_at = 0
-        """How many folders were given up: until now, and when the cluster was compared."""
-        self._moving = threading.RLock()
-        """No folder is given up while it is compared with the cluster."""
-        self._is_compared = False
-        """Whether the folders were compared with the bucket since the start, and its last failure."""
         self._ends: dict[Path, int] = {}
-        """Where the bucket ended when each folder was compared."""
-        self._sent_s = -math.inf
-        """When the last segment went to the bucket."""
+        """Where the bucket ended when a folder was compared with it, since its last failure."""
         self._sent: set[Path] = set()
         """Segments that are here and went to the bucket with this order's key."""
-        self._look_s = 0.0
+        self._cared_for = self._begin_at
+        self._care_s = 0.0
         self._lacks_room = False
         self._is_broken = False
+
+    @property
+    def _has_ended(self) -> bool:
+        """Whether the cluster has left the branch of the order."""
+        return self._report.ended_branch == self._order.branch
 
     def stop(self) -> None:
         """End soon; what was taken is written first."""
@@ -138,6 +129,8 @@ class Archiver:
 
         Returns whether that was all: if not, a thread has ended by a mistake of this program.
         """
+        if not self._has_ended:
+            self._change_report(ended_branch=None)
         following = threading.Thread(target=self._follow)
         if self._order.collects:
             following.start()
@@ -157,7 +150,7 @@ class Archiver:
                 self._bring()
                 self._care()
             except NeedsOperator as need:
-                self._is_compared = False
+                self._ends.clear()
                 self._tell(str(need))
                 self._is_over.wait(pause_s)
                 pause_s = min(pause_s * 2, PAUSE_MAX_S)
@@ -170,88 +163,56 @@ class Archiver:
     def _bring(self) -> None:
         """Copy all that is new here into the bucket."""
         kept_s = self._kept_s
-        loss = self._loss
-        if (loss or not self._is_compared) and self._store.finish_setting_aside():
-            self._is_compared = False
-            self._begin_anew()
-        if loss is not None:
-            self._set_aside(loss)
-        for folder, spans in self._find_waiting().items():
-            for span in spans:
-                if not self._is_over.is_set():
-                    name = name_segment(*span)
-                    self._store.put(folder.name, name, (folder / name).read_bytes())
-                    host.write_file(folder / END, str(span.last), mode=0o600)
-                    self._sent.add(folder / name)
-                    self._sent_s = time.monotonic()
+        for folder in sorted((self._home / SPOOL).glob("*")):
+            waiting = _list_waiting(folder)
+            if waiting and self._has_other_changes(folder, waiting):
+                self._give_up(folder, waiting[0].first)
+                continue
+            for span in waiting:
+                if self._is_over.is_set():
+                    return
+                name = name_segment(*span)
+                self._store.put(folder.name, name, (folder / name).read_bytes())
+                host.write_file(folder / END, str(span.last), mode=0o600)
+                self._sent.add(folder / name)
             if not self._is_over.is_set():
                 self._join(folder)
+        if self._has_ended:
+            return
         if self._following is not None or not self._order.collects:
             self._tell(NO_ROOM.format(self._home) if self._lacks_room else "")
         if kept_s and self._order.collects and not self._is_over.is_set():
             self._show(kept_s)
 
-    def _find_waiting(self) -> dict[Path, list[Span]]:
-        """The segments that may go to the bucket now, by folder."""
-        while True:
-            waiting = {one: _list_waiting(one) for one in sorted((self._home / SPOOL).glob("*"))}
-            doubted = (one for one, spans in waiting.items() if self._is_doubted(one, spans))
-            if not any(map(self._leave_former, doubted)):
-                self._is_compared = True
-                return waiting
-
-    def _is_doubted(self, folder: Path, waiting: list[Span]) -> bool:
-        """Whether the bucket may have another history than a folder."""
-        if not (self._is_compared and waiting):
-            return not self._is_compared
-        is_quiet = time.monotonic() - self._sent_s >= QUIET_S
-        return is_quiet or waiting[0].first <= self._ends.get(folder, 0)
-
-    def _set_aside(self, loss: Loss) -> None:
-        """Begin another archive for a cluster whose history is not the archived one any more."""
-        folder = self._home / SPOOL / name_history(loss.cluster_id)
-        if loss.moves == self._moves and not self._leave_former(folder):
-            self._note_known(folder)  # so that it joins the rest, whoever moves that
-            history = self._store.set_aside(loss.cluster_id, int(time.time()))
-            self._move(folder, folder.with_name(history))
-        self._loss = None
-
-    def _leave_former(self, folder: Path) -> bool:
-        """Give a folder up if the bucket has gone on with another history; whether it has."""
-        if "." in folder.name or not folder.exists():  # set aside already
+    def _has_other_changes(self, folder: Path, waiting: list[Span]) -> bool:
+        """Whether the bucket has other changes at these revisions: they may have been taken without it."""
+        if waiting[0].first > self._ends.get(folder, waiting[0].first):
             return False
-        history, known = folder.name, folder / KNOWN
-        if known.exists():  # earlier charms wrote none
-            names = known.read_text().split()
-            aside = (one for one in self._store.list_aside(history) if one not in names)
-            history = next((one for one in aside if not folder.with_name(one).exists()), history)
-        waiting, there = _list_waiting(folder), self._store.list_history(history)
+        there = self._store.list_segments(folder.name)
+        is_other = self._store.has_other_changes(there, folder, waiting)
         self._ends[folder] = find_end(there)
-        if self._store.has_other_changes(there, folder, waiting):
-            lost = self._home / LOST
-            shutil.rmtree(lost, ignore_errors=True)
-            self._move(folder, lost)
-            text = f"the bucket has other changes from revision {waiting[0].first} on: see {lost}"
+        return is_other
+
+    def _give_up(self, folder: Path, revision: int) -> None:
+        """Keep a folder's changes out of the bucket. Nobody knows which of both the cluster has."""
+        lost = self._home / LOST
+        text = f"the bucket has other changes from revision {revision} on: see {lost}"
+        if self._order.collects and folder.name.partition("-")[2] == self._order.branch:
+            self._end_branch(text)
+        else:
             print(text, file=sys.stderr, flush=True)
-            return True
-        if history != folder.name:
-            self._move(folder, folder.with_name(history))
-        return history != folder.name
+        shutil.rmtree(lost, ignore_errors=True)
+        folder.rename(lost)
+        del self._ends[folder]
 
-    def _move(self, folder: Path, target: Path) -> None:
-        """Give a folder up."""
-        with self._moving:
-            if folder.exists():
-                folder.rename(target)
-            self._begin_anew()
-
-    def _begin_anew(self) -> None:
-        """Have changes taken from where the bucket ends now."""
-        with self._moving:
-            self._moves += 1
-            if (following := self._following) is not None:
-                following.stop()
-        self._look_s = 0.0
+    def _end_branch(self, reason: str) -> None:
+        """Take no more changes, and have the charm begin another branch."""
+        print(reason, file=sys.stderr, flush=True)
+        self._tell(f"{reason}: waiting for a hook to begin another archive")
+        self._change_report(ended_branch=self._order.branch)
+        if (following := self._following) is not None:
+            following.stop()
+        self._wake()
 
     def _join(self, folder: Path) -> None:
         """Replace many small objects by a large one: a restore asks for each, and so does a list.
@@ -274,31 +235,46 @@ class Archiver:
 
     def _care(self) -> None:
         """Drop what no snapshot needs, and see whether there is one that the changes continue."""
-        now_s = time.monotonic()
-        if now_s < self._look_s or not self._cluster_id:
+        folders = list((self._home / SPOOL).glob("*"))  # before another history is begun
+        now_s, begin_at = time.monotonic(), self._begin_at
+        history, first = begin_at
+        if (
+            not history
+            or self._has_ended
+            or (begin_at == self._cared_for and now_s < self._care_s)
+        ):
             return
-        self._store.drop_outdated(self._cluster_id, self._order.kept)
-        segments = self._store.list_segments(self._cluster_id)
-        found = (continue_base(base, segments) for base in self._list_bases())
-        continued = [one for one in found if one.last_revision >= self._first - 1]
+        if not self._store.begin(history):
+            self._end_branch("the bucket has a later history of this cluster")
+            return
+        for folder in folders:
+            if folder.name != history and not _list_waiting(folder):
+                shutil.rmtree(folder)
+        self._store.drop_outdated(history, self._order.kept)
+        continued = [
+            one for one in self._list_continued(history) if one.last_revision >= first - 1
+        ]
         has_one = bool(continued) and self._store.has_key(continued[0])
-        self._write(replace(self._report, lacks_snapshot=not has_one))
-        self._look_s = now_s + (CARE_S if has_one else LACKING_S)
+        self._change_report(lacks_snapshot=not has_one)
+        self._cared_for, self._care_s = begin_at, now_s + (CARE_S if has_one else LACKING_S)
 
-    def _list_bases(self) -> list[Base]:
-        """The snapshots in the bucket that the cluster's changes may continue, the newest first."""
-        history = name_history(self._cluster_id)
-        return [base for base in self._store.list_bases() if base.history == history]
+    def _list_continued(self, history: str) -> list[Restorable]:
+        """The snapshots in the bucket that a history's changes may continue, the newest first."""
+        return [
+            one for one in self._store.list_continued(present=history) if one.history == history
+        ]
 
     def _tell(self, problem: str) -> None:
         """Report what keeps changes from the bucket, and since when."""
         since_s = (self._report.since_s or int(time.time())) if problem else 0
-        self._write(replace(self._report, since_s=since_s, problem=problem))
+        self._change_report(since_s=since_s, problem=problem)
 
-    def _write(self, report: ArchiveReport) -> None:
-        if report != self._report:
-            self._report = report
-            host.write_file(self._home / REPORT, json.dumps(asdict(report)), mode=0o600)
+    def _change_report(self, **changes: Any) -> None:
+        with self._reporting:
+            report = replace(self._report, **changes)
+            if report != self._report:
+                self._report = report
+                host.write_file(self._home / REPORT, json.dumps(asdict(report)), mode=0o600)
 
     def _follow(self) -> None:
         self._is_broken = True
@@ -309,31 +285,27 @@ class Archiver:
             self.stop()
 
     def _follow_on(self) -> None:
-        while not self._is_over.is_set():
-            if self._loss is not None:
-                self._is_over.wait(PAUSE_S)
-                continue
+        while not self._is_over.is_set() and not self._has_ended:
             try:
                 with Client(self._order.urls, tls=self._tls) as client:
                     self._collect(client)
+            except DivergedError as error:
+                self._end_branch(str(error).removesuffix(f": {REMEDY}"))
             except (KvClientError, ArchiveError, NeedsOperator, OSError) as error:
                 self._following, self._lacks_room = None, False
-                if isinstance(error, DivergedError):
-                    self._loss = Loss(self._cluster_id, self._begun_at)
-                    self._has_news.set()
-                self._tell(str(error))
+                if not self._has_ended:
+                    self._tell(str(error))
                 self._is_over.wait(PAUSE_S)
+        self._is_over.wait()
 
     def _collect(self, client: Client) -> None:
         """Take changes until they end. A cluster that has retired is asked for its last ones once."""
-        self._cluster_id, look, retirement = look_at_any(client)
+        cluster_id, look, retirement = look_at_any(client)
         if retirement is not None and look.revision == self._retired_at:
             raise retirement
-        with self._moving:
-            self._begun_at = self._moves
-            self._following = self._begin(client, look)
+        self._following = self._begin(client, cluster_id, look)
         self._has_news.set()
-        if self._is_over.is_set():  # ``stop`` did not know it yet
+        if self._is_over.is_set() or self._has_ended:  # nobody could stop it yet
             return
         try:
             self._following.run()
@@ -341,17 +313,15 @@ class Archiver:
             self._retired_at = look.revision if retirement is not None else 0
             raise
 
-    def _begin(self, client: Client, look: Look) -> Following:
+    def _begin(self, client: Client, cluster_id: int, look: Look) -> Following:
         """Go on where the bucket and this machine end. A restored cluster is another one."""
-        folder = self._home / SPOOL / name_history(self._cluster_id)
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        drop_partial(folder)
-        self._note_known(folder)
+        history = name_history(cluster_id, self._order.branch)
+        folder = self._home / SPOOL / history
         end = self._find_end(client, folder)
         first = max((end or look.revision) + 1, 2)
 
         def keep(name: str, data: bytes) -> None:
-            while not self._has_room(folder) and not self._is_over.is_set():
+            while not self._has_room() and not self._is_over.is_set():
                 if not self._lacks_room:
                     self._lacks_room = True
                     self._has_news.set()
@@ -360,34 +330,19 @@ class Archiver:
             write_segment(folder, name, data)
             self._has_news.set()
 
-        collector = Collector(first, self._cluster_id, age_s=self._order.age_s)
+        collector = Collector(first, cluster_id, age_s=self._order.age_s)
         collector.newest = self._read_newest(folder, end)
-        cluster_id, look, _ = look_at_any(client)  # the bucket may have got later changes since
-        collector.see(cluster_id, look)
-        self._first = first
+        collector.see(*look_at_any(client)[:2])  # the bucket may have got later changes since
+        self._begin_at = (history, first)
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        drop_partial(folder)
 
         def report(text: str) -> None:
             print(text, file=sys.stderr, flush=True)
-            self._first = collector.next_revision
-            self._look_s = 0.0
+            self._begin_at = (history, collector.next_revision)
+            self._has_news.set()
 
         return Following(client, collector, keep, report, self._note)
-
-    def _note_known(self, folder: Path) -> None:
-        """Write down which archives of its cluster are set aside by now, unless that was done.
-
-        Raises:
-            NeedsOperator: the bucket does not answer, and the folder is new.
-        """
-        if (folder / KNOWN).exists():
-            return
-        try:
-            names = self._store.list_aside(folder.name)
-        except NeedsOperator:
-            if not (list_spans(folder) or _read_end(folder)):
-                raise
-        else:
-            host.write_file(folder / KNOWN, " ".join(names), mode=0o600)
 
     def _note(self, _: int, second: int) -> None:
         self._kept_s = second
@@ -398,13 +353,13 @@ class Archiver:
         Raises:
             NeedsOperator: only the bucket knows, and it does not answer.
         """
-        own = max(find_end(list_spans(folder)), _read_end(folder))
+        own = max(find_end(_list_spans(folder)), _read_end(folder))
         try:
-            end = max(own, find_end(self._store.list_segments(self._cluster_id)))
+            if end := max(own, find_end(self._store.list_segments(folder.name))):
+                return end
             # A leader may have died before its first segment, and after a snapshot.
-            return end or _overlap(
-                client, max((b.revision for b in self._list_bases()), default=0)
-            )
+            revisions = (one.base.revision for one in self._list_continued(folder.name))
+            return _overlap(client, max(revisions, default=0))
         except NeedsOperator:
             if not own:
                 raise
@@ -416,17 +371,21 @@ class Archiver:
         Raises:
             NeedsOperator: only the bucket has them, and it does not answer.
         """
-        names = [name_segment(*span) for span in list_spans(folder) if span.last == end]
+        names = [name_segment(*span) for span in _list_spans(folder) if span.last == end]
         for name in (*names, NEWEST):
             with contextlib.suppress(SegmentError, FileNotFoundError):
                 segment = decode_segment((folder / name).read_bytes())
                 if segment.header.last == end:
                     return segment.read_last()
-        return self._store.read_newest(self._cluster_id, end) if end else []
+        return self._store.read_newest(folder.name, end) if end else []
 
-    def _has_room(self, folder: Path) -> bool:
-        size = sum(file.stat().st_size for file in self._home.glob(f"{SPOOL}/*/*"))
-        return size < SPOOL_BYTES_MAX and shutil.disk_usage(folder).free > FREE_BYTES_MIN
+    def _has_room(self) -> bool:
+        size = 0
+        for parent, _, names in os.walk(self._home / SPOOL):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):  # it went to the bucket meanwhile
+                    size += Path(parent, name).stat().st_size
+        return size < SPOOL_BYTES_MAX and shutil.disk_usage(self._home).free > FREE_BYTES_MIN
 
 
 def _overlap(client: Client, revision: int) -> int:
@@ -442,6 +401,10 @@ def _overlap(client: Client, revision: int) -> int:
     except RequestError:
         return revision
     return revision - 1
+
+
+def _list_spans(folder: Path) -> list[Span]:
+    return list_spans(folder) if folder.exists() else []
 
 
 def _read_end(folder: Path) -> int:
@@ -462,7 +425,13 @@ def main() -> None:
     order = read_order(paths.archive / ORDER)
     store = ArchiveStore(ObjectStore(order.bucket), order.folder, order.key)
     show = partial(charm_metrics.show_archive, paths)
-    archiver = Archiver(order, store, paths.archive, Admin(paths), show)
+
+    def wake() -> None:
+        for unit in sys.argv[2:]:  # an earlier charm's service has none, until the next hook
+            with contextlib.suppress(host.ProgramFailed):  # then update-status reads the report
+                schedule_wake(unit, paths.charm, WAKE_S)
+
+    archiver = Archiver(order, store, paths.archive, Admin(paths), show, wake)
     signal.signal(signal.SIGTERM, lambda *_: archiver.stop())
     if not archiver.run():
         sys.exit(1)

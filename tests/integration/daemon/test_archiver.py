@@ -13,10 +13,11 @@ import pytest
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
+from etcd_charm.cluster.interfaces.histories import make_branch, name_history
 from etcd_charm.workload import archiver
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archiver import Archiver
-from etcd_charm.workload.archives.service import REPORT
+from etcd_charm.workload.archives.service import REPORT, read_report
 from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import Archiving
@@ -26,7 +27,6 @@ from etcdwire.hot import encode_key_value
 from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from kvclient import Client
-from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History, list_spans
 from tests.integration.daemon.test_standby import standby_command
@@ -58,6 +58,8 @@ class Unit:
         self.archive = ArchiveStore(store, "app", key)
         self.until_s = 0
         """What it shows to Prometheus."""
+        self.branch = ""
+        self.has_woken = threading.Event()
 
     def show(self, until_s: int) -> None:
         self.until_s = until_s
@@ -65,9 +67,9 @@ class Unit:
     @contextmanager
     def run(self, *, collects: bool = True) -> Iterator[threading.Thread]:
         bucket = Bucket("backups", "a", "s")
-        order = Archiving(bucket, "app", "", 1, 2, self._urls, collects=collects)
+        order = Archiving(bucket, "app", "", 1, 2, self._urls, collects, self.branch)
         home = Paths(charm=self.home, root=self.home)
-        made = Archiver(order, self.archive, self.home, Admin(home), self.show)
+        made = Archiver(order, self.archive, self.home, Admin(home), self.show, self.has_woken.set)
         thread = threading.Thread(target=made.run)
         thread.start()
         try:
@@ -80,9 +82,18 @@ class Unit:
         file = self.home / REPORT
         return file.read_text() if file.exists() else ""
 
+    def await_end(self) -> None:
+        """The archiver asks for another branch; a hook gives it one."""
+        assert self.has_woken.wait(20)
+        assert read_report(self.home).ended_branch == self.branch
+        self.has_woken.clear()
+        self.branch = make_branch(self.branch, int(time.time()), 0)
 
-def has_revision(archive: ArchiveStore, cluster_id: int, revision: int) -> Callable[[], bool]:
-    return lambda: find_end(archive.list_segments(cluster_id)) >= revision
+
+def has_revision(
+    archive: ArchiveStore, cluster_id: int, revision: int, branch: str = ""
+) -> Callable[[], bool]:
+    return lambda: find_end(archive.list_segments(name_history(cluster_id, branch))) >= revision
 
 
 def read_cluster_id(client: Client) -> int:
@@ -120,7 +131,7 @@ def test_no_change_is_missing_when_the_bucket_was_away_and_the_leader_changed(
         with one.run(collects=False) as thread:
             thread.join(timeout=30)
             assert not thread.is_alive(), "it ends when nothing is left"
-    segments = one.archive.list_segments(cluster_id)
+    segments = one.archive.list_segments(name_history(cluster_id))
     assert find_end(find_chain(segments, first)) == last
     assert not list(one.home.glob("changes/*/*.changes"))
 
@@ -135,7 +146,7 @@ class SlowStore(FakeStore):
 
     def list_names(self, folder: str) -> list[str]:
         with self._turn:
-            while self.meanwhile and not folder.endswith("/changes"):
+            while self.meanwhile:
                 self.meanwhile.pop()()
         return super().list_names(folder)
 
@@ -158,7 +169,7 @@ def test_what_the_former_leader_brings_meanwhile_is_not_taken_for_lost(
         slow.meanwhile.append(archive)
         with two.run():
             wait_for(lambda: two.until_s, 20, "the next one follows")
-    assert not one.archive.list_aside(f"{cluster_id:x}")
+    assert not two.has_woken.is_set()
 
 
 def test_a_compaction_that_was_faster_asks_for_a_snapshot(
@@ -259,12 +270,15 @@ def test_a_cluster_that_lost_changes_begins_an_archive_of_its_own(
         unit.archive.put(f"{cluster_id:x}", name, builder.finish({}))
         assert client.put("k", "another") == revision + 1
         with unit.run():
-            aside = f"app/changes/{cluster_id:x}."
-            wait_for(lambda: any(n.startswith(aside) for n in store.objects), 10, "it is kept")
-            wait_for(lambda: len(list(unit.home.glob("changes/*"))) > 1, 10, "it goes on")
+            unit.await_end()
+        assert find_end(unit.archive.list_segments(name_history(cluster_id))) == revision + 1
+        with unit.run():
+            wait_for(lambda: '"problem": ""' in unit.report(), 10, "it goes on")
             last = client.put("k", "next")
-            wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
-    assert min(unit.archive.list_segments(cluster_id)).first > revision + 1
+            wait_for(has_revision(unit.archive, cluster_id, last, unit.branch), 10, "it is there")
+    assert list(unit.archive.list_segments(name_history(cluster_id, unit.branch))) == [
+        (last, last)
+    ]
 
 
 def test_a_snapshot_with_changes_that_the_cluster_lost_is_not_continued(
@@ -278,8 +292,9 @@ def test_a_snapshot_with_changes_that_the_cluster_lost_is_not_continued(
         store.objects["app/a.tar.gz"] = b""
         store.places["app/a.tar.gz"] = format_place(cluster_id, lost, lost)
         with unit.run():
-            wait_for(lambda: len(store.objects) > 1, 10, "its history is set aside")
-            is_beyond = has_revision(unit.archive, cluster_id, lost + 1)
+            unit.await_end()
+        with unit.run():
+            is_beyond = has_revision(unit.archive, cluster_id, lost + 1, unit.branch)
             wait_for(lambda: client.put("k", "other") and is_beyond(), 10, "it goes on")
             wait_for(lambda: 'lacks_snapshot": true' in unit.report(), 10, "it asks for one")
     assert not unit.archive.list_restorable()
@@ -299,7 +314,9 @@ def test_changes_after_a_snapshot_are_not_lost_with_a_leader_that_had_stored_non
         with unit.run():
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
     assert unit.archive.list_restorable()[0].last_revision == last
-    assert min(unit.archive.list_segments(cluster_id)).first == revision, "a restore compares it"
+    assert min(unit.archive.list_segments(name_history(cluster_id))).first == revision, (
+        "a restore compares it"
+    )
 
 
 def test_a_new_key_asks_for_a_snapshot(cluster: Cluster, tmp_path: Path) -> None:
@@ -327,27 +344,20 @@ def test_one_that_starts_after_a_retirement_brings_the_last_changes(tmp_path: Pa
             wait_for(lambda: "took over" in unit.report(), 10, "it says why no more comes")
 
 
-def restore_values(archive: ArchiveStore, snapshot_id: str, folder: Path) -> list[bytes]:
-    """What a restore writes after a snapshot."""
-    (found,) = (one for one in archive.list_restorable() if one.base.snapshot_id == snapshot_id)
-    folder.mkdir()
-    archive.fetch(found, folder)
-    history = History(folder, found.base.revision)
-    return [decode(KeyValue, row).value for _, row in history.rows(history.last_revision)]
-
-
 class Rebuilt:
     """A cluster that loses what is written after a snapshot, and the archivers of before and after."""
 
     def __init__(self, cluster: Cluster, home: Path, store: FakeStore) -> None:
-        self._cluster, self.store = cluster, store
+        self._cluster, self.store, self._home = cluster, store, home
         self._data, self._copy = home / cluster.members[0].name, home / "lagging"
         for name in ("former", "next"):
             (home / name).mkdir()
         self.former, self.next = (Unit(cluster, home / name, store) for name in ("former", "next"))
         with cluster.client() as client:
             self.cluster_id = read_cluster_id(client)
-        self.note_snapshot("app/before.tar.gz", self.put("0"))
+        self.shared = self.put("0")
+        store.places["app/before.tar.gz"] = format_place(self.cluster_id, self.shared, self.shared)
+        store.objects["app/before.tar.gz"] = b""
         cluster.members[0].stop()
         shutil.copytree(self._data, self._copy)
         cluster.start_members()
@@ -358,17 +368,13 @@ class Rebuilt:
 
     def archive(self, value: str) -> int:
         revision = self.put(value)
-        wait_for(has_revision(self.next.archive, self.cluster_id, revision), 20, "in the bucket")
+        is_there = has_revision(self.next.archive, self.cluster_id, revision, self.next.branch)
+        wait_for(is_there, 20, "it is in the bucket")
         return revision
 
     def spool(self, value: str) -> None:
         revision, folder = self.put(value), self.former.home / f"changes/{self.cluster_id:x}"
         wait_for(lambda: find_end(list_spans(folder)) >= revision, 20, "it waits on the unit")
-
-    def note_snapshot(self, name: str, revision: int, made_at: str = "2026-01-02") -> None:
-        self.store.places[name] = format_place(self.cluster_id, revision, revision)
-        self.store.made[name] = made_at
-        self.store.objects[name] = b""
 
     def lose_changes(self) -> None:
         self._cluster.kill()
@@ -376,10 +382,22 @@ class Rebuilt:
         self._copy.rename(self._data)
         self._cluster.start_members()
 
-    def has_begun_anew(self, unit: Unit) -> bool:
-        """Whether it has set its changes aside, and takes others."""
-        has_aside = any(unit.home.glob(f"changes/{self.cluster_id:x}.*"))
-        return has_aside and (unit.home / f"changes/{self.cluster_id:x}").exists()
+    def rebuild(self) -> None:
+        """As the charm does it; the former leader hears of nothing."""
+        self.lose_changes()
+        self.next.branch = make_branch("", int(time.time()), self.shared)
+
+    def restore(self) -> list[list[bytes]]:
+        """What a restore writes after the snapshot, for each history."""
+        values = []
+        for found in self.next.archive.list_restorable():
+            folder = self._home / found.history
+            folder.mkdir()
+            self.next.archive.fetch(found, folder)
+            history = History(folder, found.base.revision)
+            rows = history.rows(history.last_revision)
+            values.append([decode(KeyValue, row).value for _, row in rows])
+        return values
 
 
 @pytest.fixture
@@ -396,92 +414,65 @@ def spool_lost_changes(rebuilt: Rebuilt) -> None:
         rebuilt.spool("lost 1")
         rebuilt.spool("lost 2")
     rebuilt.store.problem = ""
-    rebuilt.lose_changes()
 
 
-def test_lost_changes_that_come_late_do_not_replace_others(
-    rebuilt: Rebuilt, tmp_path: Path
-) -> None:
-    spool_lost_changes(rebuilt)
-    with rebuilt.next.run():
-        for value in ("1", "2", "3"):
-            rebuilt.archive(value)
-    with rebuilt.former.run(collects=False) as thread:
-        thread.join(timeout=30)
-    restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
-    assert restored == [b"1", b"2", b"3"]
-
-
-def test_lost_changes_that_come_first_are_not_continued(
-    rebuilt: Rebuilt, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(archiver, "QUIET_S", 0.0)
-    spool_lost_changes(rebuilt)
-    with rebuilt.next.run():
-        wait_for(lambda: rebuilt.next.until_s, 20, "it follows")
-        with rebuilt.former.run(collects=False) as thread:
-            thread.join(timeout=30)
-        rebuilt.put("1")
-        wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
-    restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
-    assert restored == [b"lost 1", b"lost 2"]
-
-
-class LateStore(FakeStore):
-    """Something happens before its first object arrives."""
-
-    def __init__(self, objects: dict[str, bytes], meanwhile: Callable[[], None]) -> None:
-        super().__init__()
-        self.objects, self._meanwhile = objects, [meanwhile]
-
-    def write(self, name: str, data: bytes) -> None:
-        if self._meanwhile:
-            self._meanwhile.pop()()
-        super().write(name, data)
-
-
-def test_a_restore_refuses_lost_changes_that_came_at_the_same_time_as_others(
-    rebuilt: Rebuilt, tmp_path: Path
-) -> None:
-    """Both units have found nothing of the other one in the bucket."""
-
-    def archive_others() -> None:
-        with rebuilt.next.run():
-            for value in ("1", "2", "3"):
-                rebuilt.archive(value)
-
-    spool_lost_changes(rebuilt)
-    rebuilt.former.archive = ArchiveStore(LateStore(rebuilt.store.objects, archive_others), "app")
-    with rebuilt.former.run(collects=False) as thread:
+def bring_rest(unit: Unit) -> None:
+    with unit.run(collects=False) as thread:
         thread.join()
-    with pytest.raises(ArchiveError, match="has another revision 4 than what comes before it"):
-        restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
 
 
-def test_a_machine_that_comes_back_leaves_the_new_archive_alone(
-    rebuilt: Rebuilt, tmp_path: Path
+@pytest.mark.parametrize("after", range(4))
+def test_lost_changes_go_to_their_history_whenever_they_come(rebuilt: Rebuilt, after: int) -> None:
+    spool_lost_changes(rebuilt)
+    rebuilt.rebuild()
+    with rebuilt.next.run():
+        for count in range(4):
+            if count == after:
+                bring_rest(rebuilt.former)
+            rebuilt.archive(str(count))
+    assert rebuilt.restore() == [[b"lost 1", b"lost 2"], [b"0", b"1", b"2", b"3"]]
+
+
+def test_a_snapshot_from_before_a_rebuild_is_continued(rebuilt: Rebuilt) -> None:
+    """Also by what was written before the next archiver started."""
+    with rebuilt.former.run():
+        rebuilt.archive("lost")
+    rebuilt.rebuild()
+    rebuilt.put("1")
+    with rebuilt.next.run():
+        rebuilt.archive("2")
+    assert rebuilt.restore() == [[b"lost"], [b"1", b"2"]]
+    assert not read_report(rebuilt.next.home).lacks_snapshot
+
+
+@pytest.mark.parametrize("has_lost", [True, False])
+def test_a_machine_that_comes_back_takes_no_more_changes(
+    rebuilt: Rebuilt, *, has_lost: bool
 ) -> None:
     """Its service starts with the order that it had as the leader."""
     with rebuilt.former.run():
-        rebuilt.archive("lost 1")
-        rebuilt.archive("lost 2")
-        rebuilt.store.problem = "it is away"
-        rebuilt.spool("lost 3")
-    rebuilt.store.problem = ""
+        wait_for(lambda: rebuilt.former.until_s, 20, "it follows")
+    if has_lost:
+        spool_lost_changes(rebuilt)
+    rebuilt.rebuild()
+    with rebuilt.next.run():
+        rebuilt.archive("1")
+        with rebuilt.former.run():
+            rebuilt.former.await_end()
+        bring_rest(rebuilt.former)
+        rebuilt.archive("2")
+    assert rebuilt.restore()[-1] == [b"1", b"2"]
+
+
+def test_changes_that_were_lost_without_a_rebuild_replace_no_others(rebuilt: Rebuilt) -> None:
+    spool_lost_changes(rebuilt)
     rebuilt.lose_changes()
     with rebuilt.next.run():
-        wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
-        wait_for(lambda: rebuilt.next.until_s, 20, "it follows")
-        rebuilt.note_snapshot("app/later.tar.gz", rebuilt.archive("1"), "2999-01-01")
-        rebuilt.archive("2")
-        rebuilt.former.until_s = 0
-        with rebuilt.former.run():
-            wait_for(lambda: rebuilt.former.until_s, 20, "it has brought all, and follows")
-        rebuilt.archive("3")
-    archive = rebuilt.next.archive
-    assert restore_values(archive, "app/later.tar.gz", tmp_path / "new") == [b"2", b"3"]
-    lost = [b"lost 1", b"lost 2", b"lost 3"]
-    assert restore_values(archive, "app/before.tar.gz", tmp_path / "old") == lost
+        for value in ("1", "2", "3"):
+            rebuilt.archive(value)
+    bring_rest(rebuilt.former)
+    assert rebuilt.restore() == [[b"1", b"2", b"3"]]
+    assert list_spans(rebuilt.former.home / archiver.LOST)
 
 
 class AbsentStore(FakeStore):
@@ -509,7 +500,7 @@ def archive_until_joined(rebuilt: Rebuilt, value: str) -> None:
 
 
 @pytest.mark.parametrize("is_same_unit", [True, False])
-def test_a_rebuild_is_noticed_although_the_bucket_was_away(
+def test_lost_changes_are_noticed_although_the_bucket_was_away(
     tmp_path: Path, *, is_same_unit: bool
 ) -> None:
     """The unit has joined its segments, or never had any: the last change is in the bucket."""
@@ -526,8 +517,8 @@ def test_a_rebuild_is_noticed_although_the_bucket_was_away(
         with unit.run():
             wait_for(lambda: "it is away" in unit.report(), 20, "it has tried")
             rebuilt.store.problem = ""
-            wait_for(lambda: rebuilt.has_begun_anew(unit), 20, "it begins another archive")
-    assert restore_values(unit.archive, "app/before.tar.gz", tmp_path / "fetched") == [b"lost"]
+            unit.await_end()
+    assert rebuilt.restore() == [[b"lost"]]
 
 
 def test_changes_are_taken_after_a_restart_while_the_bucket_is_away(tmp_path: Path) -> None:
@@ -542,7 +533,7 @@ def test_changes_are_taken_after_a_restart_while_the_bucket_is_away(tmp_path: Pa
 def test_a_survivor_that_began_without_the_bucket_does_not_write_beside_lost_changes(
     tmp_path: Path,
 ) -> None:
-    """It led once, and the cluster is rebuilt from it: its own segments show nothing wrong."""
+    """It led once, and its disks are rolled back: its own segments show nothing wrong."""
     with Cluster("raftkv", tmp_path) as cluster:
         rebuilt = Rebuilt(cluster, tmp_path, AbsentStore())
         survivor = rebuilt.former
@@ -558,74 +549,8 @@ def test_a_survivor_that_began_without_the_bucket_does_not_write_beside_lost_cha
             rebuilt.store.problem = ""
             wait_for(lambda: survivor.until_s, 20, "it has brought that")
             rebuilt.put("other")
-            wait_for(lambda: rebuilt.has_begun_anew(survivor), 20, "it begins another archive")
-    restored = restore_values(survivor.archive, "app/before.tar.gz", tmp_path / "fetched")
-    assert restored == [b"kept", b"lost 1", b"lost 2"]
-
-
-class BreakingStore(FakeStore):
-    """Fails after it has moved a segment, until the next second has begun."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._broke_s = 0
-
-    def move(self, folder: str, target: str) -> None:
-        if not self._broke_s:
-            self._broke_s, name = int(time.time()), min(self.list_names(folder))
-            self.objects[f"{target}/{name}"] = self.objects.pop(f"{folder}/{name}")
-            wait_for(lambda: int(time.time()) > self._broke_s, 5, "the next second")
-            raise NeedsOperator("it is away")
-        super().move(folder, target)
-
-
-def test_an_archive_that_is_set_aside_in_two_attempts_stays_whole(tmp_path: Path) -> None:
-    with Cluster("raftkv", tmp_path) as cluster:
-        rebuilt = Rebuilt(cluster, tmp_path, BreakingStore())
-        with rebuilt.former.run():
-            for value in ("lost 1", "lost 2", "lost 3"):
-                rebuilt.archive(value)
-        rebuilt.lose_changes()
-        with rebuilt.next.run():
-            wait_for(lambda: rebuilt.has_begun_anew(rebuilt.next), 20, "it begins another archive")
-    restored = restore_values(rebuilt.next.archive, "app/before.tar.gz", tmp_path / "fetched")
-    assert restored == [b"lost 1", b"lost 2", b"lost 3"]
-
-
-class StoreThatStaysAway(BreakingStore):
-    """Moves nothing more while it has a problem."""
-
-    def move(self, folder: str, target: str) -> None:
-        if self.problem:
-            raise NeedsOperator(self.problem)
-        try:
-            super().move(folder, target)
-        except NeedsOperator as need:
-            self.problem = str(need)
-            raise
-
-
-@pytest.mark.parametrize("is_same_unit", [True, False])
-def test_the_next_archiver_sets_the_rest_of_an_archive_aside(
-    tmp_path: Path, *, is_same_unit: bool
-) -> None:
-    with Cluster("raftkv", tmp_path) as cluster:
-        rebuilt = Rebuilt(cluster, tmp_path, StoreThatStaysAway())
-        with rebuilt.former.run():
-            for value in ("lost 1", "lost 2", "lost 3"):
-                rebuilt.archive(value)
-        rebuilt.lose_changes()
-        with (rebuilt.next if is_same_unit else rebuilt.former).run():
-            wait_for(lambda: rebuilt.store.problem, 20, "a part is set aside")
-        rebuilt.store.problem = ""
-        with rebuilt.next.run():
-            wait_for(lambda: rebuilt.next.until_s, 20, "it follows")
-            rebuilt.note_snapshot("app/later.tar.gz", rebuilt.archive("1"), "2999-01-01")
-            rebuilt.archive("2")
-    archive = rebuilt.next.archive
-    lost = [b"lost 1", b"lost 2", b"lost 3"]
-    assert restore_values(archive, "app/before.tar.gz", tmp_path / "old") == lost
-    assert restore_values(archive, "app/later.tar.gz", tmp_path / "new") == [b"2"]
+            survivor.await_end()
+    assert rebuilt.restore() == [[b"kept", b"lost 1", b"lost 2"]]
 
 
 def test_changes_keep_the_key_that_they_were_archived_with(

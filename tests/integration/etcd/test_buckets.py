@@ -10,7 +10,14 @@ import jubilant
 import pytest
 
 from tests.integration.etcd.conftest import BUCKET, ETCD
-from tests.integration.etcd.stories import Keys, is_healthy, leader_of, reaches, wait_healthy
+from tests.integration.etcd.stories import (
+    Keys,
+    is_healthy,
+    leader_of,
+    list_endpoints,
+    reaches,
+    wait_healthy,
+)
 from tests.integration.etcd.test_engine_etcd import find_program
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.waiting import wait_for
@@ -146,3 +153,25 @@ def test_no_change_is_missing_after_the_machine_of_the_leader_is_lost(juju, stor
     present = leader_of(juju.wait(has_taken_over), "trio")
     last = keys.put("counted", "last")
     wait_for(lambda: reaches(juju, present, last), 90, "the next leader goes on without a gap")
+
+
+def test_the_snapshot_from_before_a_rebuild_reaches_later_changes(juju, store, tmp_path):
+    keys = Keys(juju, tmp_path, "trio")
+    survivor = leader_of(juju.status(), "trio")
+    cluster = juju.run(survivor, "members").results["cluster-id"]
+    units = juju.status().apps["trio"].units
+    others = [name for name in units if name != survivor]
+    for name in others:
+        if units[name].juju_status.current != "lost":
+            juju.cli("fault", "crash", name)
+    juju.run(survivor, "rebuild-cluster", {"confirm": cluster})
+    juju.remove_unit(*others, force=True)
+    keys.endpoints = list_endpoints(wait_healthy(juju, 1, "trio"), "trio")
+    good = keys.put("counted", "after the rebuild")
+    mistake = keys.put("counted", "by mistake")
+    wait_for(lambda: reaches(juju, survivor, mistake), 90, "the mistake is in the bucket")
+    assert (
+        juju.run(survivor, "restore", {"revision": good}).results["restore"]["state"] == "restored"
+    )
+    wait_healthy(juju, 1, "trio")
+    assert keys.get("counted") == "after the rebuild"

@@ -159,7 +159,5 @@ def test_small_objects_are_listed_read_moved_and_removed(
     assert [str(entry.path) for entry in store.list_snapshots("app")] == [snapshot_id]
     assert store.list_names("app/changes") == [name.removeprefix("app/changes/") for name in names]
     assert list(store.read_all(names)) == [(name, name.encode() * 100) for name in names]
-    store.move("app/changes/1", "app/changes/1.9")
-    assert store.list_names("app/changes/1") == []
-    store.remove([f"app/changes/1.9/{number:02d}" for number in range(21)])
+    store.remove([f"app/changes/1/{number:02d}" for number in range(21)])
     assert store.list_names("app") == ["scheduled/etcd-snapshot-1.tar.gz"]

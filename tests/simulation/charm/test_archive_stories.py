@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
+from etcd_charm.cluster.interfaces.histories import make_branch, name_history
 from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.archiver import KNOWN, Archiver
+from etcd_charm.workload.archiver import Archiver
 from etcd_charm.workload.archives.service import SPOOL
 from etcd_charm.workload.archives.store import ArchiveStore, Restorable
 from etcd_charm.workload.backups import encryption
@@ -22,6 +22,7 @@ from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentBuilder, make_link, name_segment
 from etcdwire.hot import encode_key_value
 from kvclient.archive import ArchiveError
+from kvclient.archive.chain import find_end
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
 from tests.unit.etcd_charm.fake_engine import FakeStore
@@ -29,19 +30,6 @@ from tests.unit.etcd_charm.fake_engine import FakeStore
 SEEDS = 60
 STEPS = 25
 KEPT = 3
-
-
-class BreakingStore(FakeStore):
-    """A bucket whose next move may end after so many objects."""
-
-    moves_left: int | None = None
-
-    def move(self, folder: str, target: str) -> None:
-        count, self.moves_left = self.moves_left, None
-        for name in sorted(self.list_names(folder))[:count]:
-            self.objects[f"{target}/{name}"] = self.objects.pop(f"{folder}/{name}")
-        if count is not None:
-            raise NeedsOperator("it is away")
 
 
 def make_archiver(home: Path, archive: ArchiveStore) -> Archiver:
@@ -55,87 +43,78 @@ class Story:
 
     def __init__(self, seed: int, homes: Path) -> None:
         self.rng = random.Random(seed)
-        self.store = BreakingStore()
+        self.store = FakeStore()
         self.second = 1_800_000_000
         self.key = ""
         self.rows: list[Row] = []
         """The cluster's history; the first row has revision 2."""
         self.seconds: dict[Row, int] = {}
         self.has_changed_key = False
-        self.snapshots: dict[str, tuple[list[Row], list[Row]]] = {}
-        """The rows of each, and of the history that it is part of."""
+        self.branch = ""
+        self.histories = {self.history: self.rows}
+        self.snapshots: dict[str, list[Row]] = {}
         self.homes = homes
         self.away: list[tuple[Path, ArchiveStore]] = []
-        """Machines with changes that the cluster has lost, and that the bucket never got."""
+        """Machines with changes that the bucket has not got."""
 
     @property
     def archive(self) -> ArchiveStore:
         return ArchiveStore(self.store, "app", self.key)
 
+    @property
+    def history(self) -> str:
+        return name_history(1, self.branch)
+
     def write(self) -> None:
-        self.archive.put("1", *self.make_segment())
+        self.archive.put(self.history, *self.make_segment())
 
     def make_segment(self) -> tuple[str, bytes]:
-        builder = SegmentBuilder(1, make_link(self.rows, len(self.rows) + 1))
+        count = len(self.rows)
         for _ in range(self.rng.randrange(1, 4)):
             revision = len(self.rows) + 2
             value = encode_key_value(b"k", 2, revision, revision - 1, b"%d" % self.second, 0)
             self.rows.append((revision << 21, value))
             self.seconds[self.rows[-1]] = self.second
-            builder.add(self.rows[-1:], self.second)
+        return self.pack(count)
+
+    def pack(self, count: int) -> tuple[str, bytes]:
+        """The rows after the first so many."""
+        builder = SegmentBuilder(1, make_link(self.rows, count + 1))
+        for row in self.rows[count:]:
+            builder.add([row], self.seconds[row])
         return name_segment(builder.first, builder.last), builder.finish({})
 
     def take_snapshot(self) -> None:
         name = f"app/etcd-snapshot-{self.second}.tar.gz{ENCRYPTED if self.key else ''}"
         self.store.objects[name] = b"".join(encryption.encrypt([b""], self.key, bytes(16)))
-        self.store.places[name] = format_place(1, len(self.rows) + 1, len(self.rows) + 1)
+        self.store.places[name] = format_place(
+            1, len(self.rows) + 1, len(self.rows) + 1, self.branch
+        )
         self.store.made[name] = format_time(self.second)
-        self.snapshots[name] = (list(self.rows), self.rows)
+        self.snapshots[name] = list(self.rows)
 
     def rebuild(self) -> None:
-        self.rows = self.rows[: self.rng.randrange(len(self.rows) + 1)]
-        self.store.moves_left = self.rng.choice((None, self.rng.randrange(4)))
-        try:
-            self.archive.set_aside(1, self.second)
-        except NeedsOperator:  # and its process ends
-            make_archiver(self.homes / "next", self.archive).run()
-
-    def make_folder(self) -> tuple[Path, Path]:
-        """The home of another machine, and its folder for the cluster."""
-        home = self.homes / str(self.second)
-        folder = home / SPOOL / "1"
-        folder.mkdir(parents=True)
-        (folder / KNOWN).write_text(" ".join(self.archive.list_aside("1")))
-        return home, folder
-
-    def rebuild_unnoticed(self) -> None:
-        """The survivor goes on from its own segments: first with one that the bucket has, too."""
-        home, folder = self.make_folder()
-        kept = self.make_segment()
-        self.archive.put("1", *kept)
-        count = len(self.rows)
-        self.write()
+        """The survivor has applied less than it has, or does not tell. Its archiver catches up."""
+        count = self.rng.choice((len(self.rows), self.rng.randrange(len(self.rows) + 1)))
         self.rows = self.rows[:count]
-        self.second += 1
-        survivor = make_archiver(home, self.archive)
-        for name, data in (kept, self.make_segment()):
-            (folder / name).write_bytes(data)
-            survivor._bring()
-        if not folder.exists():  # it begins where the bucket ends, and finds another history
-            self.archive.set_aside(1, self.second)
+        shared = self.rng.choice((0, count + 1, count + 1, self.rng.randrange(count + 2)))
+        self.branch = make_branch(self.branch, self.second - self.rng.choice((0, 99)), shared)
+        self.histories[self.history] = self.rows
+        assert self.archive.begin(self.history)
+        end = find_end(self.archive.list_segments(self.history))
+        if 0 < end <= count:
+            self.archive.put(self.history, *self.pack(end - 1))
 
     def lose_leader(self) -> None:
-        """Its last changes are nowhere else. The next leader may find nothing wrong in the bucket."""
-        (home, folder), count = self.make_folder(), len(self.rows)
+        """Its last changes wait on its machine."""
+        home = self.homes / str(self.second)
+        folder = home / SPOOL / self.history
+        folder.mkdir(parents=True)
         name, data = self.make_segment()
         (folder / name).write_bytes(data)
         self.away.append((home, self.archive))
-        if self.rng.random() < 0.5:
-            self.rebuild()
-            return
-        del self.rows[count:]
         self.second += 1
-        self.write()
+        self.rebuild()
 
     def come_back(self) -> None:
         while self.away:
@@ -146,15 +125,21 @@ class Story:
         self.key = self.rng.choice(("", f"the phrase of {self.second}"))
 
     def drop(self) -> None:
-        self.come_back()  # what is dropped cannot be compared, and no snapshot that is kept needs it
-        self.archive.drop_outdated(1, KEPT)
+        before = self.archive.list_continued()
+        self.archive.drop_outdated(self.history, KEPT)
+        kept = sorted(self.snapshots)[-KEPT:]
+        for one, left in zip(before, self.archive.list_continued(), strict=False):
+            assert one.base.snapshot_id not in kept or one.last_revision == left.last_revision
 
     def check(self, found: Restorable, folder: Path) -> None:
         folder.mkdir()
         self.archive.fetch(found, folder)
-        own, whole = self.snapshots[found.base.snapshot_id]
+        own, whole = self.snapshots[found.base.snapshot_id], self.histories[found.history]
         changes = History(folder, found.base.revision).rows(found.last_revision, *own[-1:])
-        assert [*own, *changes] == whole
+        assert [*own, *changes] == whole[: found.last_revision - 1]
+        if found.base.history == found.history:
+            assert found.last_revision - 1 == len(whole)
+        assert bool(found.ended_s) == (found.history != self.history)
         if own and found.chain[0].first <= found.base.revision and not self.has_changed_key:
             made = self.seconds[own[-1]]
             assert self.archive.has_changes_of(found, made)
@@ -166,8 +151,8 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
-    steps += (story.lose_leader, story.come_back, story.rebuild_unnoticed)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1), k=STEPS):
+    steps += (story.lose_leader, story.come_back)
+    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1), k=STEPS):
         story.second += 1
         step()
     story.come_back()

@@ -125,10 +125,6 @@ class FakeStore:
                 raise NeedsOperator("there is no such snapshot")
             yield name, self.objects[name]
 
-    def move(self, folder: str, target: str) -> None:
-        for name in self.list_names(folder):
-            self.objects[f"{target}/{name}"] = self.objects.pop(f"{folder}/{name}")
-
     def remove(self, names: Iterable[str]) -> None:
         for name in names:
             del self.objects[name]

@@ -6,9 +6,11 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.interfaces.buckets import format_place
+from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
-from etcd_charm.workload.archives.store import ENDED, LOOKED_AT, ArchiveStore
+from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import ArchiveReport
 from etcdwire.changes.rows import revision_of
@@ -22,8 +24,10 @@ from etcdwire.changes.segments import (
 from etcdwire.hot import encode_key_value
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time, parse_time
+from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import FakeStore
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
+from tests.unit.etcd_charm.test_operations import silence
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 
 KEY = "a phrase of some length"
@@ -112,13 +116,13 @@ def test_the_bucket_says_what_can_be_restored(store):
 def test_changes_go_when_no_snapshot_that_is_kept_needs_them(store):
     store.objects[f"app/changes/9/{name_segment(1, 4)}"] = b"of a former cluster"
     archive = ArchiveStore(store, "app")
-    archive.drop_outdated(1, 3)
-    assert set(archive.list_segments(1)) == {Span(1, 10), Span(11, 20), Span(21, 30)}
-    assert not archive.list_segments(9)
-    archive.drop_outdated(1, 2)
-    assert set(archive.list_segments(1)) == {Span(11, 20), Span(21, 30)}
-    archive.drop_outdated(1, 1)
-    assert set(archive.list_segments(1)) == {Span(11, 20), Span(21, 30)}, "none says where it is"
+    archive.drop_outdated("1", 3)
+    assert set(archive.list_segments("1")) == {Span(1, 10), Span(11, 20), Span(21, 30)}
+    assert not archive.list_segments("9")
+    archive.drop_outdated("1", 2)
+    assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
+    archive.drop_outdated("1", 1)
+    assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}, "none says where it is"
 
 
 def test_segments_are_encrypted_like_snapshots(store, tmp_path):
@@ -169,12 +173,12 @@ def test_many_segments_become_one_and_then_go(store, tmp_path):
         paths[-1].write_bytes(make_segment(first, first + 9))
         archive.put("1", paths[-1].name, paths[-1].read_bytes())
     archive.put_joined("1", paths[:2])
-    assert {Span(31, 40), Span(31, 50), Span(51, 60)} <= archive.list_segments(1).keys()
+    assert {Span(31, 40), Span(31, 50), Span(51, 60)} <= archive.list_segments("1").keys()
     joined = decode_segment(store.objects[f"app/changes/1/{name_segment(31, 50)}"])
     assert [revision_of(row) for row in joined.rows()] == list(range(31, 51))
     assert len(joined.moments) == 20
     archive.put_joined("1", paths[2:])
-    assert Span(31, 40) not in archive.list_segments(1)
+    assert Span(31, 40) not in archive.list_segments("1")
     assert archive.list_restorable()[0].chain[-2:] == (Span(31, 50), Span(51, 60))
     with pytest.raises(SegmentError, match="begins at revision 51, not at 41"):
         archive.put_joined("1", [paths[0], paths[2]])
@@ -187,7 +191,7 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
 
     def join(first: int, last: int) -> None:
         store.objects[f"app/changes/1/{name_segment(first, last)}"] = make_segment(first, last)
-        for name in archive.list_segments(1).keys() - {Span(first, last)}:
+        for name in archive.list_segments("1").keys() - {Span(first, last)}:
             if first <= name.first and name.last <= last:
                 del store.objects[f"app/changes/1/{name_segment(*name)}"]
 
@@ -208,28 +212,46 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
         archive.fetch(found, tmp_path)
 
 
-def test_a_history_that_was_set_aside_goes_with_its_snapshots(store):
+def set_aside(store: FakeStore) -> None:
+    """As the charm of 47ef7f0 does when its cluster has lost changes."""
+    for name in store.list_names("app/changes/1"):
+        moved = store.objects.pop(f"app/changes/1/{name}")
+        store.objects[f"app/changes/1.{NOON + 60}/{name}"] = moved
+
+
+def rebuild(store: FakeStore, shared: int, *spans: tuple[int, int]) -> str:
     archive = ArchiveStore(store, "app")
-    for snapshot in list(store.places):
-        store.made[snapshot] = format_time(NOON)
-    assert archive.set_aside(1, NOON + 60) == f"1.{NOON + 60}"
-    assert not archive.list_segments(1)
-    archive.drop_outdated(1, 3)
-    assert store.list_names(f"app/changes/1.{NOON + 60}")
-    for snapshot in list(store.places):
-        store.made[snapshot] = format_time(NOON + 99)
-    archive.drop_outdated(1, 3)
-    assert store.list_names(f"app/changes/1.{NOON + 60}") == [ENDED]
+    history = name_history(1, make_branch("", NOON + 60, shared))
+    assert archive.begin(history)
+    for span in spans:
+        archive.put(history, name_segment(*span), make_segment(*span))
+    return history
 
 
-def test_changes_after_a_rebuild_continue_no_snapshot_from_before(store, tmp_path):
+def test_a_former_history_goes_with_its_snapshots(store):
+    archive, history = ArchiveStore(store, "app"), rebuild(store, 15, (11, 26), (27, 80))
+    assert not archive.begin("1")
+    name = "app/etcd-snapshot-4.tar.gz"
+    store.objects[name], store.places[name] = b"", f"{history}/30/30"
+    archive.drop_outdated(history, 4)
+    assert set(archive.list_segments(history)) == {Span(1, 10), Span(11, 26), Span(27, 80)}
+    archive.drop_outdated(history, 3)
+    assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
+    archive.drop_outdated(history, 2)
+    assert store.list_names("app/changes") == [
+        f"{history}/{BEGUN}",
+        f"{history}/{name_segment(27, 80)}",
+    ]
+
+
+def test_an_archive_that_an_earlier_charm_has_set_aside_keeps_its_snapshots(store, tmp_path):
     """The snapshot of revision 20 has writes that the cluster has lost."""
     archive = ArchiveStore(store, "app")
-    archive.set_aside(1, NOON + 60)
+    set_aside(store)
     for span in ((2, 4), (21, 40)):
         archive.put("1", name_segment(*span), make_segment(*span))
-    archive.drop_outdated(1, 3)
-    assert set(archive.list_segments(1)) == {Span(2, 4), Span(21, 40)}
+    archive.drop_outdated("1", 3)
+    assert set(archive.list_segments("1")) == {Span(2, 4), Span(21, 40)}
     found = archive.list_restorable()
     assert [(one.base.revision, one.last_revision) for one in found] == [(20, 30), (5, 30)]
     archive.fetch(found[0], tmp_path)
@@ -279,13 +301,78 @@ def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(ben
 
 def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(bench, store):
     b, state = related(bench)
-    ArchiveStore(store, "app").set_aside(1, NOON + 60)
+    set_aside(store)
     b.engine.store = place_in(state, store)
     with pytest.raises(testing.ActionFailed, match="see the result restorable"):
         act(b, state, "restore", revision=12)
-    snapshot_id = act(b, state, "list-snapshots")["restorable"].partition("needs id=")[2]
+    listed = act(b, state, "list-snapshots")["restorable"]
+    snapshot_id = listed.partition("needs id=")[2].split()[0]
     act(b, state, "restore", revision=12, id=snapshot_id)
     assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
+
+
+@pytest.mark.parametrize(
+    ("point", "spans"),
+    [
+        ({"revision": 25}, [(1, 10), (11, 26)]),
+        ({"revision": 25, "id": 1}, [(1, 10), (11, 20), (21, 30)]),
+        ({"revision": 75, "id": 1}, [(1, 10), (11, 26), (27, 80)]),
+        ({"revision": 75, "id": 2}, [(11, 20), (21, 30)]),
+        ({"time": 25}, [(11, 20), (21, 30)]),
+        ({"time": 25, "id": 1}, [(1, 10), (11, 20), (21, 30)]),
+        ({"time": 70}, [(1, 10), (11, 26), (27, 80)]),
+        ({"time": 70, "id": 1}, [(1, 10), (11, 26), (27, 80)]),
+    ],
+)
+def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spans):
+    """Revisions 16 to 30 were lost, and with them the second snapshot."""
+    b, state = related(bench)
+    rebuild(store, 15, (11, 26), (27, 80))
+    b.engine.store = place_in(state, store)
+    words = {
+        "revision": point.get("revision"),
+        "time": format_time(NOON + point.get("time", 0)),
+        "id": f"{name_own_folder(state)}/etcd-snapshot-{point.get('id')}.tar.gz",
+    }
+    act(b, state, "restore", **{name: words[name] for name in point})
+    assert b.engine.replayed[0] == [name_segment(*span) for span in spans]
+
+
+def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
+    b, state = related(bench)
+    rebuild(store, 30, (31, 70))
+    b.engine.store = place_in(state, store)
+    assert act(b, state, "list-snapshots")["restorable"] == (
+        f"2026-01-02 (revision 5) to {format_time(NOON + 70)} (revision 70)"
+    )
+
+
+def test_a_rebuild_begins_a_branch_where_its_survivor_was(bench):
+    b, state = related(bench)
+    for number in (1, 2):
+        b.engine.cluster.found(f"etcd{number}", f"https://10.0.0.{number}:2380")
+    silence(b, "etcd1", "etcd2")
+    b.engine.position = LogPosition(3, 40)
+    state = b.run(b.context.on.action("rebuild-cluster", params={"confirm": "7"}), state)
+    while "rebuild" in app_bag(state):
+        assert not b.engine.archiving.collects
+        state = b.run(b.context.on.update_status(), state)
+    state = b.run(b.context.on.update_status(), state)
+    assert b.engine.archiving.collects
+    history = name_history(b.engine.cluster.cluster_id, b.engine.archiving.branch)
+    assert parse_history(history).shared == b.engine.read_revision("url")
+    snapshot_id = act(b, state, "snapshot")["snapshot"]["id"]
+    assert b.engine.store.places[snapshot_id].startswith(f"{history}/")
+
+
+def test_the_leader_begins_one_branch_for_an_archiver_that_asks_for_it(bench):
+    b, state = related(bench)
+    b.engine.archive_report = ArchiveReport(ended_branch="")
+    state = b.run(b.context.on.update_status(), state)
+    branch = b.engine.archiving.branch
+    assert branch.endswith("-0-0")
+    state = b.run(b.context.on.update_status(), state)
+    assert b.engine.archiving.branch == app_bag(state)["branch"] == branch
 
 
 def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):

@@ -14,6 +14,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.interfaces.histories import name_history
 from etcd_charm.cluster.urls import has_login
 from etcdwire.data_classes import frozen
 
@@ -184,12 +185,12 @@ def find_folder(snapshot_id: str) -> str:
     return snapshot_id.rpartition("/")[0].removesuffix(f"/{SCHEDULED}")
 
 
-def format_place(cluster_id: int, first: int, last: int) -> str:
+def format_place(cluster_id: int, first: int, last: int, branch: str = "") -> str:
     """Return where in a cluster's history a snapshot was taken: at one of two revisions or between.
 
-    Changes of that cluster continue it.
+    Changes of that history continue it.
     """
-    return f"{cluster_id:x}/{first}/{last}" if cluster_id and first else ""
+    return f"{name_history(cluster_id, branch)}/{first}/{last}" if cluster_id and first else ""
 
 
 def is_version_0(bag: Mapping[str, str]) -> bool:

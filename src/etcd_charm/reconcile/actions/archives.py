@@ -47,7 +47,7 @@ class Past:
             return {}
         found: dict[tuple[str, int], list[Restorable]] = {}
         for one in archive.list_restorable(self._kept):
-            found.setdefault((one.base.history, one.last_revision), []).insert(0, one)
+            found.setdefault((one.history, one.last_revision), []).insert(0, one)
         lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
         return {"restorable": "\n".join(lines)} if lines else {}
 
@@ -91,7 +91,7 @@ def _describe(archive: "ArchiveStore", found: "list[Restorable]") -> str:
     return (
         f"{one.base.made_at} (revision {one.base.last_revision}) to "
         f"{format_time(end.last_second)} (revision {end.last})"
-        f"{how if one.base.is_set_aside else ''}"
+        f"{how if one.ended_s else ''}"
     )
 
 
@@ -109,15 +109,27 @@ def _read_point(event: ops.ActionEvent) -> tuple[int, int]:
 def _choose(
     archive: "ArchiveStore", kept: int, snapshot_id: str, second: int, revision: int
 ) -> "Restorable":
-    """Return the newest snapshot before the point; or the one that the operator names."""
-    for one in archive.list_restorable(kept, snapshot_id):
-        if snapshot_id:
-            is_right = one.base.snapshot_id == snapshot_id
-        elif revision:  # the cluster has used the revisions again that it has lost
-            is_right = one.base.last_revision <= revision and not one.base.is_set_aside
-        else:
-            is_right = one.base.made_at <= format_time(second)
-        if is_right and not (second and archive.has_changes_of(one, second)):
+    """Return the newest snapshot before the point, or the one that the operator names.
+
+    A time is in the history that the cluster had then. A revision is in the present one; with a
+    snapshot's id, in the first one that leads from there to it.
+    """
+    found = archive.list_restorable(kept, snapshot_id)
+    if snapshot_id:
+        named = [one for one in found if one.base.snapshot_id == snapshot_id]
+        fitting = [
+            one
+            for one in named
+            if (revision <= one.last_revision if revision else one.has_lasted_until(second))
+        ]
+        found = (fitting or named[-1:])[:1]  # a restore says where that one ends
+    elif revision:
+        found = [one for one in found if one.base.last_revision <= revision and not one.ended_s]
+    else:
+        earlier = (one for one in found if one.base.made_at <= format_time(second))
+        found = [one for one in earlier if one.has_lasted_until(second)]
+    for one in found:
+        if not (second and archive.has_changes_of(one, second)):
             return one
     raise ActionRefused(
         "no snapshot in the bucket is from before that and continued by archived changes: see the "

@@ -40,6 +40,7 @@ from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
+from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import (
@@ -117,8 +118,10 @@ class SnapshotActions:
         workload, url = self.context.workload, facts.serving_url
         first = workload.read_revision([url])
         written = workload.save_snapshot(url, target)
-        cluster_id = facts.view.cluster_id if facts.view else 0
-        return written, format_place(cluster_id, first, workload.read_revision([url]))
+        # During a rebuild no branch is recorded for what the survivor has.
+        cluster_id = facts.view.cluster_id if facts.view and facts.rebuild is None else 0
+        branch = read_branch(self.context.charm)
+        return written, format_place(cluster_id, first, workload.read_revision([url]), branch)
 
     def _open_store(self) -> SnapshotStore | None:
         bucket = read_bucket(self.context.charm.model)

@@ -24,6 +24,7 @@ from etcd_charm.cluster.interfaces.buckets import (
 )
 from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
+from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
 from etcd_charm.reconcile.relations.endpoints import list_relations
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving, Workload
 
@@ -165,10 +166,11 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
     """Have the Juju leader archive changes while there is a bucket.
 
     A leader from before brings what it has into the bucket. That both archive for a while does no
-    harm: names of segments say revisions.
+    harm: names of segments say revisions. During a rebuild nobody takes changes: their branch is not
+    recorded yet.
     """
     unit = charm.unit.name
-    if not facts.is_leader:
+    if not facts.is_leader or facts.rebuild is not None:
         workload.end_archiver(unit, brings_rest=True)
         return
     try:
@@ -181,6 +183,8 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
         return
     if facts.view is None or not facts.view.voters:
         return  # there is no cluster yet, or a timer looks again for one
+    if workload.read_archiver().ended_branch == read_branch(charm):
+        begin_branch(charm)
     workload.keep_archiver(
         unit,
         Archiving(
@@ -190,6 +194,7 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
             age_s=facts.settings.archive_age_s,
             kept=facts.settings.snapshot_retention,
             urls=tuple(sorted(url for one in facts.view.voters for url in one.client_urls)),
+            branch=read_branch(charm),
         ),
     )
 

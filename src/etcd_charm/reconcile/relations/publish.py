@@ -21,7 +21,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import AppWrites, Plan
 from etcd_charm.cluster.timing import decide_shown
 from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, PEER_RELATION, JujuFacts
-from etcd_charm.reconcile.relations import bags, credentials
+from etcd_charm.reconcile.relations import bags, branches, credentials
 from etcd_charm.workload.engines.interface import FollowedOptions, Prepared
 
 
@@ -68,6 +68,7 @@ class Publisher:
             bags.write(bag, {bags.REBUILD: text})
         if writes.rebuilt is not None:
             bags.write(bag, {bags.REBUILT: bags.encode_rebuild(writes.rebuilt)})
+            branches.begin_branch(self._charm, writes.rebuilt)
         if writes.round_trip_ms is not None:
             text = str(writes.round_trip_ms) if writes.round_trip_ms else ""
             bags.write(bag, {bags.ROUND_TRIP: text})

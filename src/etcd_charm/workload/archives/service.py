@@ -28,7 +28,7 @@ SERVICE: Final = "etcd-archive"
 ORDER: Final = "order.json"
 REPORT: Final = "report.json"
 SPOOL: Final = "changes"
-"""A folder for each cluster."""
+"""A folder for each history."""
 REPLAY_S: Final = 1800.0
 
 
@@ -94,7 +94,7 @@ def _hash_files(paths: Paths) -> str:
 def _render(paths: Paths, unit: str) -> str:
     own = [path for path in sys.path if Path(path).is_relative_to(paths.charm)]
     words = [sys.executable, "-S", "-m", "etcd_charm.workload.archiver", str(paths.charm)]
-    command = " ".join(host.quote_for_systemd(word) for word in words)
+    command = " ".join(host.quote_for_systemd(word) for word in (*words, unit))
     path = host.quote_for_systemd(f"PYTHONPATH={':'.join(own)}")
     return (
         f"[Unit]\nDescription=Archives the changes of the cluster for unit {unit}\n"

@@ -1,21 +1,21 @@
-"""Archived changes in a bucket: one folder for each cluster, one object for each segment.
+"""Archived changes in a bucket: one folder for each history, one object for each segment.
 
 Names say revisions, so that two units that archive the same write the same object or one that
 overlaps. A snapshot says in its object where in which history it is: that, and the names, tell what
-can be restored without a look into any object.
-
-A cluster that has lost changes in a rebuild keeps its id and uses their revisions again. Its folder is
-then set aside under the time, and with it the snapshots from before: later changes continue none.
+can be restored without a look into any object. No object is ever moved.
 """
 
+import math
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED
+from etcd_charm.cluster.interfaces.histories import find_end_s, list_shared, parse_history
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcdwire.changes.rows import Row, revision_of
@@ -38,15 +38,11 @@ from kvclient.archive.times import format_time
 
 LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
-ENDED: Final = "ended"
-"""An object that stays in a folder that was set aside, also where that has no segments."""
-UNFINISHED: Final = "unfinished"
-"""An object that is there until all segments are: who finds it moves the rest."""
+BEGUN: Final = "begun"
+"""An object that stays in the folder of a branch, also where that has no segments."""
 
-
-def name_history(cluster_id: int) -> str:
-    """Return the name of a cluster's folder; one that was set aside has a time behind it."""
-    return f"{cluster_id:x}"
+Folders = dict[str, dict[Span, str]]
+"""The names of segments by their revisions, for each history."""
 
 
 @frozen
@@ -55,17 +51,16 @@ class Base:
 
     snapshot_id: str
     made_at: str
-    cluster_id: int
     revision: int
     last_revision: int
     """It was taken at one of these or between them."""
     history: str
-    """The folder of the changes that continue it."""
+    """In which it was taken."""
 
-    @property
-    def is_set_aside(self) -> bool:
-        """Whether its cluster has lost changes since, and has others at the same revisions."""
-        return self.history != name_history(self.cluster_id)
+    def is_part_of(self, history: str, known: Collection[str]) -> bool:
+        """Whether a history has all its changes."""
+        shared = list_shared(history, known).get(self.history, 0)
+        return history == self.history or 0 < self.last_revision <= shared
 
     def is_state_at(self, second: int, changes: Path) -> bool:
         """Whether a time lies between the snapshot and the first later change in a folder.
@@ -89,37 +84,53 @@ class Base:
 
 @frozen
 class Restorable:
-    """What a restore may name: every revision from a snapshot to the end of the archive."""
+    """What a restore may name: every revision from a snapshot to the end of a history."""
 
     base: Base
+    history: str
+    ended_s: int
+    """When the cluster went on with another one; 0 if it has not."""
     chain: tuple[Span, ...]
     segments: Mapping[Span, str]
-    """The names in its folder, as they were listed. One that is joined stays until the next join."""
+    """Their names, as they were listed. One that is joined stays until the next join."""
 
     @property
     def last_revision(self) -> int:
         """The end."""
         return self.chain[-1].last if self.chain else self.base.revision
 
+    def has_lasted_until(self, second: int) -> bool:
+        """Whether the cluster had not left the history when a second began."""
+        return not self.ended_s or second <= self.ended_s
 
-def continue_base(base: Base, segments: Mapping[Span, str]) -> Restorable:
-    """Return a snapshot with those segments of its folder that continue it."""
-    return Restorable(base, tuple(find_chain(segments, base.revision)), segments)
+
+def _gather_segments(history: str, folders: Folders) -> dict[Span, str]:
+    """Return the segments of a history, and those of earlier ones that have only shared revisions."""
+    shared = {
+        span: name
+        for earlier, revision in list_shared(history, folders).items()
+        for span, name in folders.get(earlier, {}).items()
+        if span.last <= revision
+    }
+    return folders.get(history, {}) | shared
 
 
-def _read_base(entry: SnapshotEntry, place: str, ends: Iterable[tuple[int, str]]) -> Base | None:
-    """Return a snapshot that says where it is; see `format_place` and `_list_ends`."""
+def _read_base(entry: SnapshotEntry, place: str, known: Iterable[str]) -> Base | None:
+    """Return a snapshot that says where it is; see `format_place`.
+
+    An archive that an earlier charm has set aside has taken the snapshots from before with it.
+    """
     words = place.split("/")
-    if len(words) != len(("cluster", "from", "to")):
+    if len(words) != len(("history", "from", "to")):
         return None
-    cluster, first, last = words
-    later = (
-        f"{name}.{second}"
-        for second, name in ends
-        if name == cluster and entry.made_at <= format_time(second)
+    history, first, last = words
+    aside = sorted(
+        (one.aside_s, name)
+        for name in known
+        if (one := parse_history(name)) and one.aside_s and one.cluster == history
     )
-    history = next(later, cluster)
-    return Base(str(entry.path), entry.made_at, int(cluster, 16), int(first), int(last), history)
+    history = next((name for end_s, name in aside if entry.made_at <= format_time(end_s)), history)
+    return Base(str(entry.path), entry.made_at, int(first), int(last), history)
 
 
 class ArchiveStore:
@@ -136,7 +147,7 @@ class ArchiveStore:
         return f"{self._folder}/{CHANGES}/{history}"
 
     def put(self, history: str, name: str, data: bytes) -> None:
-        """Copy a segment of a cluster (see `name_history`) there, encrypted where there is a key.
+        """Copy a segment of a history there, encrypted where there is a key.
 
         Raises:
             NeedsOperator: it did not get there.
@@ -170,39 +181,61 @@ class ArchiveStore:
         self._objects.remove(self._replaced)
         self._replaced = [one for one in names if one != self._name_object(history, joined)]
 
-    def list_segments(self, cluster_id: int) -> dict[Span, str]:
-        """Return the names of a cluster's segments by their revisions."""
-        return self.list_history(name_history(cluster_id))
+    def begin(self, history: str) -> bool:
+        """Make a history known in the bucket; return whether the cluster has no later one there."""
+        folders = self._list_folders()
+        if history not in folders and "-" in history:
+            self._objects.write(f"{self._name(history)}/{BEGUN}", history.encode())
+        return not find_end_s(history, folders)
 
-    def list_history(self, history: str) -> dict[Span, str]:
-        """The same for any folder, also one that was set aside."""
-        folder = self._name(history)
-        return {
-            span: f"{folder}/{name}"
-            for name in self._objects.list_names(folder)
-            if (span := parse_name(name.removesuffix(ENCRYPTED)))
-        }
+    def _list_folders(self) -> Folders:
+        folders: Folders = {}
+        for name in self._objects.list_names(f"{self._folder}/{CHANGES}"):
+            history, _, file = name.partition("/")
+            segments = folders.setdefault(history, {})
+            if span := parse_name(file.removesuffix(ENCRYPTED)):
+                segments[span] = self._name(name)
+        return folders
 
-    def list_bases(self, count: int = LOOKED_AT, snapshot_id: str = "") -> list[Base]:
+    def list_segments(self, history: str) -> dict[Span, str]:
+        """Return the names of a history's segments by their revisions."""
+        return _gather_segments(history, self._list_folders())
+
+    def _list_bases(self, count: int, snapshot_id: str = "") -> tuple[list[Base], Folders]:
         """Return those of the newest snapshots that say where they are, the newest first.
 
-        With an id that snapshot is among them, however old it is.
+        With an id that snapshot is among them, however old it is. Their histories are among the
+        folders, also where nothing was archived.
         """
         listed = self._objects.list_snapshots(self._folder)
         entries = [*listed[:count], *(e for e in listed[count:] if str(e.path) == snapshot_id)]
-        ends = self._list_ends()
-        found = [_read_base(one, self._objects.read_place(str(one.path)), ends) for one in entries]
-        return [base for base in found if base is not None]
+        places = [(entry, self._objects.read_place(str(entry.path))) for entry in entries]
+        folders = self._list_folders()
+        bases = [base for one in places if (base := _read_base(*one, folders))]
+        return bases, {base.history: {} for base in bases} | folders
 
-    def _list_ends(self) -> list[tuple[int, str]]:
-        """Return when folders were set aside and whose they were, the first one first."""
-        names = self._objects.list_names(f"{self._folder}/{CHANGES}")
-        parts = {name.partition("/")[0].partition(".") for name in names}
-        return sorted((int(second), cluster) for cluster, _, second in parts if second.isdigit())
+    def list_continued(
+        self, kept: int = 0, snapshot_id: str = "", present: str = ""
+    ) -> list[Restorable]:
+        """Return the snapshots, the newest first, each with every history that it is part of.
 
-    def list_aside(self, history: str) -> list[str]:
-        """Return the folders that a cluster's changes were set aside in, the first one first."""
-        return [f"{name}.{second}" for second, name in self._list_ends() if name == history]
+        Those come in the order in which the cluster had them. ``kept``: for how many snapshots
+        changes are kept. ``present``: a history that the bucket may not know yet.
+        """
+        bases, folders = self._list_bases(max(kept, LOOKED_AT), snapshot_id)
+        if present:
+            folders.setdefault(present, {})
+        ends = {history: find_end_s(history, folders) for history in folders}
+        segments = {
+            history: _gather_segments(history, folders)
+            for history in sorted(folders, key=lambda history: ends[history] or math.inf)
+        }
+        return [
+            Restorable(base, history, ends[history], tuple(find_chain(own, base.revision)), own)
+            for base in bases
+            for history, own in segments.items()
+            if base.is_part_of(history, folders)
+        ]
 
     def has_other_changes(
         self, segments: Mapping[Span, str], folder: Path, spans: Sequence[Span]
@@ -227,14 +260,13 @@ class ArchiveStore:
         return False
 
     def list_restorable(self, kept: int = 0, snapshot_id: str = "") -> list[Restorable]:
-        """Return what changes continue, by snapshot, the newest first.
-
-        ``kept``: for how many snapshots changes are kept.
-        """
-        bases = self.list_bases(max(kept, LOOKED_AT), snapshot_id)
-        segments = {name: self.list_history(name) for name in {base.history for base in bases}}
-        found = [continue_base(base, segments[base.history]) for base in bases]
-        return [one for one in found if one.last_revision > one.base.revision]
+        """The same, where changes follow the snapshot that the next history does not have as well."""
+        found = self.list_continued(kept, snapshot_id)
+        return [
+            one
+            for one, later in zip_longest(found, found[1:])
+            if one.last_revision > one.base.revision and not (later and _is_within(one, later))
+        ]
 
     def has_changes_of(self, found: Restorable, second: int) -> bool:
         """Whether the archive shows that a snapshot may have changes of a second, or later ones.
@@ -287,7 +319,7 @@ class ArchiveStore:
         """
         reached = 0
         while True:
-            segments = self.list_history(found.base.history)
+            segments = self.list_segments(found.history)
             chain = find_chain(segments, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             try:
@@ -302,7 +334,7 @@ class ArchiveStore:
                         return
                     reached = header.last
             except NeedsOperator:
-                if self.list_history(found.base.history).keys() >= set(chain):
+                if self.list_segments(found.history).keys() >= set(chain):
                     raise
             else:
                 return
@@ -317,68 +349,37 @@ class ArchiveStore:
         except encryption.DecryptionError as error:
             raise NeedsOperator(f"{name} {error}") from error
 
-    def drop_outdated(self, cluster_id: int, kept: int) -> None:
+    def drop_outdated(self, present: str, kept: int) -> None:
         """Delete the changes that none of the newest so many snapshots needs.
 
-        All changes of the present cluster stay as long as it has no snapshot.
+        All changes of the present history stay as long as it has no snapshot.
         """
-        bases = self.list_bases(kept)
-        oldest = {name_history(cluster_id): 0}
-        for base in bases:  # the last one of each cluster is the oldest
-            oldest[base.history] = base.revision
-        first_at = min((base.made_at for base in bases), default="")
-        folder = f"{self._folder}/{CHANGES}"
-        outdated = []
-        for name in self._objects.list_names(folder):
-            history, _, file = name.removesuffix(ENCRYPTED).partition("/")
-            _, _, ended = history.partition(".")
-            span = parse_name(file)
-            if ended:
-                is_outdated = span is not None and format_time(int(ended)) < first_at
-            else:
-                is_outdated = span is not None and span.last < oldest.get(history, span.last + 1)
-            if is_outdated:
-                outdated.append(f"{folder}/{name}")
+        bases, folders = self._list_bases(kept)
+        outdated: list[str] = []
+        for history, segments in folders.items():
+            needed = (base.revision for base in bases if base.is_part_of(history, folders))
+            first = min(needed, default=0 if history == present else math.inf)
+            outdated += (name for span, name in segments.items() if span.last < first)
         self._objects.remove(outdated)
 
-    def set_aside(self, cluster_id: int, second: int) -> str:
-        """Keep the changes of a cluster that has lost some of them; return where.
-
-        Its snapshots from before go with them: they may have what was lost.
-        """
-        history = f"{name_history(cluster_id)}.{second}"
-        self._objects.write(f"{self._name(history)}/{UNFINISHED}", format_time(second).encode())
-        self._move_aside(history)
-        return history
-
-    def finish_setting_aside(self) -> bool:
-        """Go on where `set_aside` was interrupted, on any unit; whether it was."""
-        names = self._objects.list_names(f"{self._folder}/{CHANGES}")
-        parts = (name.partition("/") for name in names)
-        unfinished = sorted(history for history, _, file in parts if file == UNFINISHED)
-        for history in unfinished:
-            self._move_aside(history)
-        return bool(unfinished)
-
-    def _move_aside(self, history: str) -> None:
-        cluster, _, second = history.partition(".")
-        target = self._name(history)
-        self._objects.write(f"{target}/{ENDED}", format_time(int(second)).encode())
-        self._objects.move(self._name(cluster), target)
-        self._objects.remove((f"{target}/{UNFINISHED}",))
-
-    def read_newest(self, cluster_id: int, revision: int) -> list[Row]:
+    def read_newest(self, history: str, revision: int) -> list[Row]:
         """Return the rows of the last archived revision; none if no segment with it can be opened.
 
         Raises:
             NeedsOperator: the bucket does not answer.
         """
-        segments = self.list_segments(cluster_id)
+        segments = self.list_segments(history)
         names = [name for span, name in segments.items() if span.last == revision]
         for name, data in self._objects.read_all(names):
             with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
                 return decode_segment(self._open(name, data)).read_last()
         return []
+
+
+def _is_within(one: Restorable, later: Restorable) -> bool:
+    """Whether a later history continues the same snapshot with the same objects, and maybe more."""
+    shared = set(later.segments.values())
+    return one.base == later.base and all(one.segments[span] in shared for span in one.chain)
 
 
 def _read_changes(data: bytes, span: Span) -> list[Row]:

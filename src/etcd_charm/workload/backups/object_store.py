@@ -25,7 +25,6 @@ from xml.etree.ElementTree import ParseError
 
 import minio
 import urllib3
-from minio.commonconfig import CopySource
 from urllib3.util import create_urllib3_context
 
 from etcd_charm.cluster.errors import NeedsOperator
@@ -256,15 +255,6 @@ class ObjectStore(SnapshotStore):
             waiting = iter(names)
             while some := list(islice(waiting, READERS)):
                 yield from pool.map(read, some)
-
-    def move(self, folder: str, target: str) -> None:
-        names = self.list_names(folder)
-        with self._connect() as client:
-            for name in names:
-                former, bucket = self._name(f"{folder}/{name}"), self._bucket.name
-                source = CopySource(bucket, former)
-                client.copy_object(bucket, self._name(f"{target}/{name}"), source)
-                client.remove_object(bucket, former)
 
     def remove(self, names: Iterable[str]) -> None:
         with self._connect() as client:

@@ -322,6 +322,8 @@ class Archiving:
     """Where members serve clients."""
     collects: bool = True
     """Whether it takes new changes, or only brings those that it has into the bucket."""
+    branch: str = ""
+    """Of the cluster's history; see `cluster.interfaces.histories`."""
 
 
 @frozen
@@ -333,6 +335,8 @@ class ArchiveReport:
     problem: str = ""
     lacks_snapshot: bool = False
     """Whether the bucket has no snapshot that the changes continue."""
+    ended_branch: str | None = None
+    """One that the cluster has left: no changes are taken until there is another."""
 
 
 class SnapshotStore(Protocol):
@@ -370,9 +374,6 @@ class SnapshotStore(Protocol):
 
     def read_all(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
         """Give the content of small objects, in their order."""
-
-    def move(self, folder: str, target: str) -> None:
-        """Give all objects of a folder another one."""
 
     def remove(self, names: Iterable[str]) -> None:
         """Delete objects; one that is gone is no error."""

@@ -1,0 +1,74 @@
+"""The histories of a cluster, as a bucket names them.
+
+A rebuilt cluster keeps its ID, and uses the revisions of lost changes again. So each rebuild begins a
+branch, which the Juju leader records for all units. A change or a snapshot belongs to the branch under
+which it was taken, and stays there. A branch shares the revisions that the survivor of its rebuild had
+applied with the history before it, as a timeline of PostgreSQL does.
+
+| name | history |
+|---|---|
+| `CLUSTER` | the first one |
+| `CLUSTER-SECOND-PARENT-SHARED` | a branch |
+| `CLUSTER.SECOND` | a first one that an earlier charm has set aside at that time |
+"""
+
+import re
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+_NAME: Final = re.compile(r"([0-9a-f]+)(?:-(\d+)-(\d+)-(\d+)|\.(\d+))?")
+
+
+class History(NamedTuple):
+    """What the name of a history says."""
+
+    cluster: str
+    begun_s: int = 0
+    parent_s: int = 0
+    """When the history before it was begun."""
+    shared: int = 0
+    """The last revision that is the same in both; 0 if none is known to be."""
+    aside_s: int = 0
+
+
+def name_history(cluster_id: int, branch: str = "") -> str:
+    """Return the name of a cluster's history; see `make_branch`."""
+    return f"{cluster_id:x}-{branch}" if branch else f"{cluster_id:x}"
+
+
+def make_branch(parent: str, now_s: int, shared: int) -> str:
+    """Return the branch after another one. It is the later one, whatever the clock says."""
+    parent_s = int(parent.partition("-")[0] or 0)
+    return f"{max(now_s, parent_s + 1)}-{parent_s}-{shared}"
+
+
+def parse_history(name: str) -> History | None:
+    """Return what a name says; nothing if it is not that of a history."""
+    match = _NAME.fullmatch(name)
+    return History(match[1], *map(int, match.groups("0")[1:])) if match else None
+
+
+def list_shared(name: str, known: Collection[str]) -> dict[str, int]:
+    """Return the histories before one, each with the last revision that it has in common with it."""
+    found: dict[str, int] = {}
+    own = parse_history(name)
+    shared = own.shared if own else 0
+    while own and shared and own.parent_s < own.begun_s:
+        start = f"{own.cluster}-{own.parent_s}-"
+        parent = next((one for one in known if one.startswith(start)), "")
+        if own.parent_s and not parent:
+            break
+        found[parent or own.cluster] = shared
+        own = parse_history(parent)
+        shared = min(shared, own.shared) if own else 0
+    return found
+
+
+def find_end_s(name: str, known: Collection[str]) -> int:
+    """Return when the cluster went on with another history; 0 if it has not."""
+    own = parse_history(name)
+    if own is None or own.aside_s:
+        return own.aside_s if own else 0
+    others = filter(None, map(parse_history, known))
+    begins = (one.begun_s for one in others if one.cluster == own.cluster)
+    return min((begun_s for begun_s in begins if begun_s > own.begun_s), default=0)

@@ -1,0 +1,39 @@
+"""The branch of the cluster's history, in the peer relation; see `cluster.interfaces.histories`."""
+
+import time
+
+import ops
+
+from etcd_charm.cluster.facts import Rebuild
+from etcd_charm.cluster.interfaces.histories import make_branch
+from etcd_charm.reconcile.addresses import PEER_BINDING
+from etcd_charm.reconcile.relations import bags
+
+
+def read_branch(charm: ops.CharmBase) -> str:
+    """Return the branch that changes and snapshots belong to now."""
+    peers = charm.model.get_relation(PEER_BINDING)
+    return peers.data[charm.app].get(bags.BRANCH, "") if peers else ""
+
+
+def show_revision(charm: ops.CharmBase, rebuild_id: str, revision: int) -> None:
+    """Say how far this unit's member is before it stops for a rebuild; 0 if it does not tell."""
+    peers = charm.model.get_relation(PEER_BINDING)
+    if peers is not None:
+        peers.data[charm.unit][bags.REBUILD_REVISION] = f"{rebuild_id} {revision}"
+
+
+def begin_branch(charm: ops.CharmBase, rebuilt: Rebuild | None = None) -> None:
+    """Record the next branch; after a rebuild it shares what the survivor had. Leader only."""
+    peers = charm.model.get_relation(PEER_BINDING)
+    if peers is not None:
+        shared = _read_revision(peers, charm.unit, rebuilt) if rebuilt else 0
+        branch = make_branch(read_branch(charm), int(time.time()), shared)
+        peers.data[charm.app][bags.BRANCH] = branch
+
+
+def _read_revision(peers: ops.Relation, own: ops.Unit, rebuilt: Rebuild) -> int:
+    survivor = next((unit for unit in (own, *peers.units) if unit.name == rebuilt.unit), None)
+    shown = peers.data[survivor].get(bags.REBUILD_REVISION, "") if survivor else ""
+    rebuild_id, _, revision = shown.partition(" ")
+    return int(revision) if rebuild_id == rebuilt.rebuild_id else 0
