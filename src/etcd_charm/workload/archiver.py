@@ -260,9 +260,8 @@ class Archiver:
 
     def _list_continued(self, history: str) -> list[Restorable]:
         """The snapshots in the bucket that a history's changes may continue, the newest first."""
-        return [
-            one for one in self._store.list_continued(present=history) if one.history == history
-        ]
+        found = self._store.list_continued(branch=self._order.branch)
+        return [one for one in found if one.history == history]
 
     def _tell(self, problem: str) -> None:
         """Report what keeps changes from the bucket, and since when."""

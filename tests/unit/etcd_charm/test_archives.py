@@ -338,6 +338,14 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
     assert b.engine.replayed[0] == [name_segment(*span) for span in spans]
 
 
+def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild(bench, store):
+    b, state = related(bench)
+    b.engine.store = place_in(state, store)
+    state.get_relations("cluster")[0].local_app_data["branch"] = make_branch("", NOON + 60, 15)
+    act(b, state, "restore", revision=25)
+    assert b.engine.replayed[0] == [name_segment(1, 10)], "the replay says where that ends"
+
+
 def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
     b, state = related(bench)
     rebuild(store, 30, (31, 70))

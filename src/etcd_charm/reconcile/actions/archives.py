@@ -10,6 +10,7 @@ import ops
 from etcd_charm.cluster.interfaces.buckets import find_folder
 from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
+from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import Workload
 from kvclient.archive.times import format_time, parse_time
@@ -46,7 +47,7 @@ class Past:
         if archive is None:
             return {}
         found: dict[tuple[str, int], list[Restorable]] = {}
-        for one in archive.list_restorable(self._kept):
+        for one in archive.list_restorable(self._kept, branch=read_branch(self._charm)):
             found.setdefault((one.history, one.last_revision), []).insert(0, one)
         lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
         return {"restorable": "\n".join(lines)} if lines else {}
@@ -59,12 +60,16 @@ class Past:
             ActionRefused: the parameters mean nothing, or the archive does not reach that far.
         """
         second, revision = _read_point(event)
-        archive = self._open(read_text(event, "id"))
+        snapshot_id = read_text(event, "id")
+        archive = self._open(snapshot_id)
         if archive is None:
             raise ActionRefused(
                 "time= and revision= are for changes in a bucket: relate s3-parameters"
             )
-        chosen = _choose(archive, self._kept, read_text(event, "id"), second, revision)
+        is_own = find_folder(snapshot_id) in ("", choose_folder(self._charm))
+        branch = read_branch(self._charm) if is_own else ""
+        found = archive.list_restorable(self._kept, snapshot_id, branch)
+        chosen = _choose(archive, found, snapshot_id, second, revision)
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
             changes.mkdir()
@@ -107,14 +112,17 @@ def _read_point(event: ops.ActionEvent) -> tuple[int, int]:
 
 
 def _choose(
-    archive: "ArchiveStore", kept: int, snapshot_id: str, second: int, revision: int
+    archive: "ArchiveStore",
+    found: "list[Restorable]",
+    snapshot_id: str,
+    second: int,
+    revision: int,
 ) -> "Restorable":
     """Return the newest snapshot before the point, or the one that the operator names.
 
     A time is in the history that the cluster had then. A revision is in the present one; with a
     snapshot's id, in the first one that leads from there to it.
     """
-    found = archive.list_restorable(kept, snapshot_id)
     if snapshot_id:
         named = [one for one in found if one.base.snapshot_id == snapshot_id]
         fitting = [

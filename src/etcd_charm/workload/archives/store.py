@@ -15,7 +15,12 @@ from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED
-from etcd_charm.cluster.interfaces.histories import find_end_s, list_shared, parse_history
+from etcd_charm.cluster.interfaces.histories import (
+    find_end_s,
+    list_shared,
+    name_history,
+    parse_history,
+)
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcdwire.changes.rows import Row, revision_of
@@ -215,16 +220,17 @@ class ArchiveStore:
         return bases, {base.history: {} for base in bases} | folders
 
     def list_continued(
-        self, kept: int = 0, snapshot_id: str = "", present: str = ""
+        self, kept: int = 0, snapshot_id: str = "", branch: str = ""
     ) -> list[Restorable]:
         """Return the snapshots, the newest first, each with every history that it is part of.
 
         Those come in the order in which the cluster had them. ``kept``: for how many snapshots
-        changes are kept. ``present``: a history that the bucket may not know yet.
+        changes are kept. ``branch``: the present one, which the bucket may not know yet.
         """
         bases, folders = self._list_bases(max(kept, LOOKED_AT), snapshot_id)
-        if present:
-            folders.setdefault(present, {})
+        for base in bases:
+            if branch and (own := parse_history(base.history)):
+                folders.setdefault(name_history(int(own.cluster, 16), branch), {})
         ends = {history: find_end_s(history, folders) for history in folders}
         segments = {
             history: _gather_segments(history, folders)
@@ -259,9 +265,11 @@ class ArchiveStore:
                 return ours != _read_changes(self._open(name, data), both)
         return False
 
-    def list_restorable(self, kept: int = 0, snapshot_id: str = "") -> list[Restorable]:
+    def list_restorable(
+        self, kept: int = 0, snapshot_id: str = "", branch: str = ""
+    ) -> list[Restorable]:
         """The same, where changes follow the snapshot that the next history does not have as well."""
-        found = self.list_continued(kept, snapshot_id)
+        found = self.list_continued(kept, snapshot_id, branch)
         return [
             one
             for one, later in zip_longest(found, found[1:])
