@@ -146,9 +146,8 @@ def test_no_change_is_missing_after_the_machine_of_the_leader_is_lost(juju, stor
 
     def has_taken_over(status: jubilant.Status) -> bool:
         """Also its hook is over: actions come first, so that asking at once would hold it up."""
-        present = leader_of(status, "trio")
-        agent = status.apps["trio"].units[present].juju_status.current
-        return present != leader and agent == "idle"
+        others = (unit for name, unit in status.apps["trio"].units.items() if name != leader)
+        return any(unit.leader and unit.juju_status.current == "idle" for unit in others)
 
     present = leader_of(juju.wait(has_taken_over), "trio")
     last = keys.put("counted", "last")
