@@ -74,6 +74,12 @@ class ReplicaViews:
         """The end of this member's log."""
         return Index(self._core.state.log.last)
 
+    def measure_applied(self, after: Index) -> tuple[int, int]:
+        """(count, bytes of data) of the applied entries in memory behind this index. Linear."""
+        log = self._core.state.log
+        first = max(after, log.start) + 1
+        return max(log.applied + 1 - first, 0), log.retained_bytes(first, log.applied + 1)
+
     @property
     def log_start(self) -> Index:
         """The last index that was trimmed from the log."""

@@ -211,7 +211,9 @@ class Driver:
             self.drop_kept_log()
         for thread in threads:
             thread.wake()
-        if changed and self._space.is_full and self.leader_id == self.member_id:
+        self._store.watch_space()
+        is_unfit = (changed and self._space.is_full) or self._store.is_swamped
+        if is_unfit and self.leader_id == self.member_id:
             self.step_down(lambda: None)  # perhaps another one has room
 
     def end_proposals(self) -> None:
@@ -285,8 +287,8 @@ class Driver:
 
     def _take_inputs(self) -> list[Input]:
         inputs, self._inputs = self._inputs, []
-        if self._store.files.thread.is_overloaded:  # they are released at a later tick
-            now = self.loop.time()
+        if self._store.files.thread.is_overloaded or self._store.is_swamped:
+            now = self.loop.time()  # they are released at a later tick
             self._commands, self._waiters = self._held.hold(self._commands, self._waiters, now)
         elif self._held:
             self._commands, self._waiters = self._held.release(self._commands, self._waiters)
@@ -311,7 +313,7 @@ class Driver:
     @property
     def takes_entries(self) -> bool:
         """See ``peers.PeersOwner``."""
-        return not self._log.is_overloaded
+        return not self._log.is_overloaded and self._store.takes_entries
 
     def feed_messages(self, received: list[Input]) -> None:
         """Take the messages that one peer sent together."""

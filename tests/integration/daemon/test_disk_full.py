@@ -203,6 +203,72 @@ def test_a_full_follower_does_not_keep_all_writes_in_memory(tmp_path: Path) -> N
 
 
 @contextlib.contextmanager
+def store_apart(tmp_path: Path) -> Iterator[tuple[Cluster, Path]]:
+    """Three members, and the full disk that has the store of the last one, but not its log."""
+    with small_disk(tmp_path / "m2", size_mib=300) as disk:
+        cluster = Cluster("raftkv", tmp_path, size=3)
+        cluster.make_members(["m0", "m1", "m2"])
+        last = cluster.members[2]
+        last.arguments += ["--wal-dir", str(tmp_path / "log")]
+        with contextlib.ExitStack() as stack:
+            stack.push(cluster)
+            cluster.start_members()
+            cluster.lead(cluster.members[0])
+            fill(disk, left_bytes=1 << 20)
+            with cluster.client(cluster.endpoints[:1]) as client:
+                for _ in range(20):  # more than the reserve
+                    client.put(b"large", bytes(1 << 20))
+            wait_for(lambda: "disk is full" in last.log.read_text(), 20, "it has noticed")
+            yield cluster, disk
+
+
+@pytest.mark.parametrize("branch", ["then", "otherwise"])
+def test_a_follower_with_a_full_store_falls_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, branch: str
+) -> None:
+    """An entry stays in memory until the store has a commit, even if it has changed nothing."""
+    monkeypatch.setenv("BACKLOG_BYTES", str(16 << 20))
+    with (
+        store_apart(tmp_path) as (cluster, disk),
+        cluster.client(cluster.endpoints[:1]) as client,
+        Client(cluster.endpoints[2:], timeout_s=3) as impatient,
+    ):
+        written_mib = 0
+
+        def keeps_up() -> bool:
+            with contextlib.suppress(KvClientError):
+                return impatient.get(b"last") == b"%d" % written_mib
+            return False
+
+        while written_mib < 40 or keeps_up():
+            assert written_mib < 200, "it has taken all of them"
+            for _ in range(10):
+                client.txn(**{branch: [put(b"large", bytes(1 << 20))]})
+            written_mib += 10
+            client.put(b"last", b"%d" % written_mib)
+        (disk / "filler").unlink()
+        wait_for(keeps_up, 60, "it has caught up")
+        assert impatient.hash_kv().hash == client.hash_kv().hash
+        wait_for(lambda: is_written(impatient), 20, "it takes writes")
+
+
+def test_a_member_that_leads_with_a_full_store_hands_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It refuses its own clients, but applies what the others pass on."""
+    monkeypatch.setenv("BACKLOG_BYTES", str(32 << 20))
+    with store_apart(tmp_path) as (cluster, _), cluster.client(cluster.endpoints[:1]) as client:
+        cluster.lead(cluster.members[2])
+        with cluster.client(cluster.endpoints[2:]) as last:
+            full = last.status().member_id
+        for _ in range(80):
+            with contextlib.suppress(KvClientError):  # leadership moves under way
+                client.put(b"large", bytes(1 << 20))
+        wait_for(lambda: client.status().leader_id not in (0, full), 20, "another one leads")
+        wait_for(lambda: is_written(client), 20, "the cluster goes on")
+
+
+@contextlib.contextmanager
 def lagging_cluster(tmp_path: Path) -> Iterator[tuple[Cluster, Client]]:
     """One whose third member was away for so long that it needs a copy of the state, of 30 MB."""
     with (

@@ -109,6 +109,8 @@ class Flushing:
         self._forgetting = Forgetting()
         self._forget_pace = self._new_pace()
         self._committed_index = committed
+        self.durable_index = committed
+        """Of the last commit that has ended."""
         self._last_commit_s = 0.0
         self._next_look: asyncio.TimerHandle | None = None
         self._is_idle = False
@@ -248,6 +250,7 @@ class Flushing:
         ended.kv.use_view(self._files.view)
         ended.kv.forget_flushed(ended.row_ids)
         self._judge_size(ended)
+        self.durable_index = ended.applied
         self._synced(ended.applied)
         for done in ended.waiting:
             done()

@@ -17,6 +17,7 @@ from raftkv.server.disks.snapshots.exports import Exports
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import Writers
 from raftkv.server.disks.store_files import StoreFiles
+from raftkv.server.disks.threads import ROW_OVERHEAD_BYTES
 from raftkv.values import Index, Term
 
 
@@ -45,6 +46,29 @@ class MemberStore:
         self.writers = Writers()
         self.snapshots = SnapshotFiles(self.files, committed, self.writers)
         self.exports = Exports(self.files.member, self.snapshots)
+        self._replica = replica
+        self._entries_bytes = 0
+        """Of entries that stay in memory because a full disk takes no commit, at the last look."""
+
+    def watch_space(self) -> None:
+        """Count what a full disk keeps in memory beside rows: an entry need not have made any."""
+        self._entries_bytes = 0
+        if self.files.thread.is_out_of_space:
+            count, size_bytes = self._replica.measure_applied(self.flushing.durable_index)
+            self._entries_bytes = size_bytes + count * ROW_OVERHEAD_BYTES
+
+    @property
+    def takes_entries(self) -> bool:
+        """False while so much waits for space that a follower should fall behind."""
+        return self.files.thread.measure_stuck(self._entries_bytes) <= 1
+
+    @property
+    def is_swamped(self) -> bool:
+        """Whether twice as much waits for space: a leader should add no more, and hand over.
+
+        Followers stop earlier, so a leader among full members does not get here, and stays.
+        """
+        return self.files.thread.measure_stuck(self._entries_bytes) > 2
 
     def start(self) -> None:
         """Start thread and timer."""

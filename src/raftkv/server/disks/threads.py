@@ -340,6 +340,10 @@ class FlushThread(_Worker):
         """Whether so many rows wait that no writes should be proposed now. A full disk refuses them."""
         return self._excess > 1 and not self.is_out_of_space
 
+    def measure_stuck(self, entries_bytes: int) -> float:
+        """What waits for space, in units of ``BACKLOG_BYTES``: the rows, or else their entries."""
+        return max(self._excess + 1, entries_bytes / BACKLOG_BYTES) if self.is_out_of_space else 0
+
     def let_catch_up(self) -> None:
         """Leave the interpreter to this thread for a moment, if too many rows of a large store wait.
 

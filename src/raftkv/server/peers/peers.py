@@ -52,7 +52,7 @@ class PeersOwner(Protocol):
 
     @property
     def takes_entries(self) -> bool:
-        """False while too many wait in memory for space in the log."""
+        """False while too many wait in memory for space in the log or the store."""
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
