@@ -570,6 +570,11 @@ class Driver:
         return self._space.is_full
 
     @property
+    def is_swamped(self) -> bool:
+        """See ``following.proposals.LoopHost``."""
+        return self._store.is_swamped
+
+    @property
     def is_full(self) -> bool:
         """Whether the backend used more than its quota at the last commit, or a disk is full."""
         return (

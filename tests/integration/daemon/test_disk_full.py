@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -12,6 +13,8 @@ import pytest
 
 from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
+from raftkv.server.following.proposals import WINDOW
+from tests.integration.daemon.test_standby import wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
@@ -250,6 +253,45 @@ def test_a_follower_with_a_full_store_falls_behind(
         wait_for(keeps_up, 60, "it has caught up")
         assert impatient.hash_kv().hash == client.hash_kv().hash
         wait_for(lambda: is_written(impatient), 20, "it takes writes")
+
+
+@pytest.mark.parametrize("is_log_apart", [False, True])
+def test_a_full_standby_names_its_disk_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_log_apart: bool
+) -> None:
+    (tmp_path / "standby").mkdir()
+    with Cluster("raftkv", tmp_path) as primary, primary.client() as source:
+        flags = ["--follow", primary.endpoints[0]]
+        if is_log_apart:
+            flags += ["--wal-dir", str(tmp_path / "log")]
+            monkeypatch.setenv("BACKLOG_BYTES", str(8 << 20))
+        with (
+            small_disk(tmp_path / "standby/m0", size_mib=400) as disk,
+            Cluster("raftkv", tmp_path / "standby", flags=flags) as standby,
+            standby.client() as client,
+        ):
+            log = standby.members[0].log
+            wait_for(lambda: "copied the primary" in log.read_text(), 20, "it follows")
+            filler = fill(disk, left_bytes=1 << 20)
+            for _ in range(90):  # more than a file of the log and the reserve
+                source.put(b"large", bytes(1 << 20))
+
+            def list_warnings() -> list[str]:
+                source.put(b"small", b"")
+                return re.findall("WARNING raftkv.following.*", log.read_text())
+
+            wait_for(list_warnings, 20, "it warns")
+            if not is_log_apart:  # each attempt loses a window of commands
+                lost = partial(
+                    standby.members[0].read_metric, "etcd_server_proposals_failed_total"
+                )
+                wait_for(lambda: lost() > 2 * WINDOW, 20, "it has tried three times")
+            (warning,) = list_warnings()
+            assert "disk is full" in warning
+            assert "disk is full" in str(client.status().errors)
+            filler.unlink()
+            wait_equal(client, source)
+            wait_for(lambda: "disk is full" not in str(client.status().errors), 20, "all is well")
 
 
 def test_a_member_that_leads_with_a_full_store_hands_over(

@@ -18,6 +18,7 @@ from kvclient import KvClientError
 from kvclient.archive.phases import read_status
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
+from raftkv.disk_answers import says_full
 from raftkv.replica.state.standby import (
     Phase,
     StandbyCommand,
@@ -40,7 +41,13 @@ from raftkv.server.following.course import (
 )
 from raftkv.server.following.download import Download
 from raftkv.server.following.former_data import keep_former_data
-from raftkv.server.following.proposals import LoopHost, NotAppliedError, Proposals, ask_loop
+from raftkv.server.following.proposals import (
+    DISK_FULL,
+    LoopHost,
+    NotAppliedError,
+    Proposals,
+    ask_loop,
+)
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.following import FollowSettings
@@ -91,6 +98,8 @@ class Follower(threading.Thread):
         """The only one in which this attempt counts: a later leader has begun another one."""
         self._is_broken = False
         """Whether a command was lost: what follows on it would be refused."""
+        self._has_named_disk = False
+        """Whether it was said that the disk is full, and nothing has been taken with room since."""
         progress.is_doubted = progress.are_users_doubted = True
         self._differences: dict[int, str] = {}
         """What a comparison has found, by the number of the copy."""
@@ -116,10 +125,13 @@ class Follower(threading.Thread):
             before = self._host.machine.kv.revision
             try:
                 self._follow()
+                if self._is_broken and self._host.is_disk_full:
+                    self._note(DISK_FULL)
             except NewCopyNeeded as error:
                 self._note(str(error))
             except (KvClientError, NotAppliedError, DamagedDatabaseError, OSError) as error:
-                self._note(str(error))
+                is_full = isinstance(error, OSError) and says_full(error)
+                self._note(DISK_FULL if is_full else str(error))
                 self._source.recover(error)
             except Exception as error:  # noqa: BLE001 - our bug: the member serves on
                 _LOG.exception("following failed")
@@ -136,8 +148,10 @@ class Follower(threading.Thread):
     def _note(self, text: str) -> None:
         if self._is_over.is_set():
             return
-        if text != self._progress.error:
+        is_known = self._has_named_disk if text == DISK_FULL else text == self._progress.error
+        if not is_known:
             _LOG.warning("following %s: %s", self._endpoints, text)
+        self._has_named_disk |= text == DISK_FULL
         self._progress.error = text
 
     def _follow(self) -> None:
@@ -247,6 +261,7 @@ class Follower(threading.Thread):
                 for command in course.take(cluster_id, rows):
                     proposals.submit(command)
                 self._progress.compared_at_s = -math.inf
+                self._has_named_disk &= self._host.is_disk_full
         finally:
             self._progress.compared_at_s = math.inf
 

@@ -27,7 +27,7 @@ from raftkv.replica.state.standby import (
 from raftkv.server.chores import OwnWaiter
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
-from raftkv.server.following.proposals import LoopHost
+from raftkv.server.following.proposals import DISK_FULL, LoopHost
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import Config
 
@@ -107,7 +107,8 @@ class Following:
             return None
         now_s = self._clock()
         lag_s = progress.lag_s(now_s, revision)
-        return FollowingProgress(progress.source_revision, lag_s, progress.find_problem(now_s))
+        problem = progress.find_problem(now_s) or (DISK_FULL if self._host.is_disk_full else "")
+        return FollowingProgress(progress.source_revision, lag_s, problem)
 
     def switch_over(self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool) -> None:
         """See ``api.host.Host``."""

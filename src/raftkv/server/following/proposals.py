@@ -18,6 +18,7 @@ ALONE_BYTES: Final = 16 << 20
 """The next one waits for one that is larger: a leader takes only so much at once."""
 ANSWER_TIMEOUT_S: Final = 30.0
 NOT_LEADING: Final = "another member leads now"
+DISK_FULL: Final = "the standby's disk is full: free space there, and it catches up by itself"
 T = TypeVar("T")
 
 
@@ -25,6 +26,14 @@ class LoopHost(Host, Protocol):
     """A member, and the loop that it runs on."""
 
     loop: asyncio.AbstractEventLoop
+
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether clients' writes are refused for want of space."""
+
+    @property
+    def is_swamped(self) -> bool:
+        """Whether so much waits in memory for space that nothing should be added."""
 
 
 class NotAppliedError(Exception):
@@ -122,7 +131,9 @@ class Proposals:
 
     def _propose(self, command: bytes, waiter: _Waiter) -> None:
         host = self._host
-        if host.leader_id == host.member_id and self._term in (None, host.term):
+        if self._error or host.is_swamped:
+            self._settle(self._error or DISK_FULL)
+        elif host.leader_id == host.member_id and self._term in (None, host.term):
             host.propose(command, waiter)
         else:
             self._settle(NOT_LEADING)
@@ -141,9 +152,13 @@ class Proposals:
 
     def _wait(self) -> None:
         if not self._room.acquire(timeout=ANSWER_TIMEOUT_S):
-            raise NotAppliedError("the cluster does not take what it should follow")
+            raise self._explain("the cluster does not take what it should follow")
         if self._error:
-            raise NotAppliedError(self._error)
+            raise self._explain(self._error)
+
+    def _explain(self, reason: str) -> NotAppliedError:
+        """A command that waits for space in the log is given up as if its leader were gone."""
+        return NotAppliedError(DISK_FULL if self._host.is_disk_full else reason)
 
     def _settle(self, result: object) -> None:
         if isinstance(result, tuple):

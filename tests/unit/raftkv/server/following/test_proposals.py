@@ -13,6 +13,7 @@ class Leader:
     """Applies all that it was given once somebody waits for it."""
 
     leader_id = member_id = term = 1
+    is_disk_full = is_swamped = False
 
     def __init__(self) -> None:
         self.waiting: list[tuple[int, Any]] = []
