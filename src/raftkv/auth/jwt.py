@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import base64
 import binascii
+import contextlib
 import hashlib
 import hmac
 import json
+import re
 import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa, utils
 
@@ -29,6 +31,7 @@ _HASHES: Final[dict[str, type[hashes.HashAlgorithm]]] = {
     "384": hashes.SHA384,
     "512": hashes.SHA512,
 }
+_PUBLIC_PEM: Final = re.compile(rb"---- ?BEGIN [A-Z0-9 ]*(PUBLIC KEY|CERTIFICATE)")
 
 
 class JwtError(Exception):
@@ -48,7 +51,7 @@ class JwtTokens:
     """Signs and verifies; without a private key it only verifies."""
 
     def __init__(self, method: str, public_pem: bytes, private_pem: bytes, ttl_s: int) -> None:
-        """Load the keys; for the HS methods both are the secret itself.
+        """Load the keys; for the HS methods either is the secret itself.
 
         Raises:
             JwtError: an unknown method, or keys that do not fit it.
@@ -64,6 +67,12 @@ class JwtTokens:
             self._load(public_pem, private_pem)
         elif not self._secret:
             raise JwtError(f"sign-method {method} needs priv-key, the file of the secret")
+        elif not private_pem and _is_public(public_pem):
+            raise JwtError(
+                f"pub-key is a public key or a certificate: with sign-method {method} whoever "
+                "knows it could sign tokens. Give a secret as priv-key, or the method that fits "
+                "this key (RS, PS, ES, EdDSA)"
+            )
 
     def _load(self, public_pem: bytes, private_pem: bytes) -> None:
         try:
@@ -202,6 +211,23 @@ def _load_public(pem: bytes) -> Any:
     if b"-----BEGIN CERTIFICATE-----" in pem:
         return x509.load_pem_x509_certificate(pem).public_key()
     return serialization.load_pem_public_key(pem)
+
+
+def _is_public(data: bytes) -> bool:
+    """Whether this is a public key or a certificate, without a private key beside it."""
+    if b"PRIVATE KEY-----" in data:
+        return False
+    if _PUBLIC_PEM.search(data):
+        return True
+    for load in (
+        x509.load_der_x509_certificate,
+        serialization.load_der_public_key,
+        serialization.load_ssh_public_key,
+    ):
+        with contextlib.suppress(ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+            load(data)
+            return True
+    return False
 
 
 def _dump(data: Mapping[str, Any]) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import ssl
 from pathlib import Path
 from typing import Any, cast
 
@@ -115,6 +116,26 @@ def test_a_certificate_is_as_good_as_its_public_key(tmp_path: Path) -> None:
     certificate, key = (path.read_bytes() for path in Authority(tmp_path, "a").issue("signer"))
     token = JwtTokens("ES256", certificate, key, 60).sign("u", 7, "c", 1000.0)
     assert JwtTokens("ES256", certificate, b"", 60).verify(token, 1001.0) == ("u", 7, "c")
+
+
+def test_what_is_public_is_no_secret(tmp_path: Path) -> None:
+    certificate, key = (path.read_bytes() for path in Authority(tmp_path, "a").issue("signer"))
+    public = serialization.load_pem_private_key(key, None).public_key()
+    encoding, form = serialization.Encoding, serialization.PublicFormat
+    for known in (
+        certificate,
+        b"subject=CN = signer\n" + certificate,
+        ssl.PEM_cert_to_DER_cert(certificate.decode()),
+        public.public_bytes(encoding.PEM, form.SubjectPublicKeyInfo),
+        public.public_bytes(encoding.DER, form.SubjectPublicKeyInfo),
+        public.public_bytes(encoding.OpenSSH, form.OpenSSH) + b" me@here\n",
+    ):
+        with pytest.raises(JwtError, match="is a public key or a certificate"):
+            JwtTokens("HS256", known, b"", 60)
+        assert JwtTokens("HS256", known, b"secret", 60).can_sign, "ignored, as in etcd"
+    for secret in (b"some words\n", bytes(range(48, 256)), key, certificate + key):
+        token = JwtTokens("HS256", b"", secret, 60).sign("u", 7, "c", 1000.0)
+        assert JwtTokens("HS256", secret, b"", 60).verify(token, 1001.0) == ("u", 7, "c")
 
 
 def test_keys_and_method_have_to_fit() -> None:
