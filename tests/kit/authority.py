@@ -27,18 +27,19 @@ def name(common_name: str, organisation: str = "", before: str = "") -> x509.Nam
 class Authority:
     """Files are named after the authority's title and the certificate's common name."""
 
-    def __init__(self, directory: Path, title: str, *, signed_by: Authority | None = None) -> None:
+    def __init__(
+        self, directory: Path, title: str, *, signed_by: Authority | None = None, serial: int = 0
+    ) -> None:
         """Its own root, unless another authority vouches for it."""
         self._directory = directory
         self._title = title
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._revoked: list[x509.RevokedCertificate] = []
         certificate = (
-            x509.CertificateBuilder()
+            x509.CertificateBuilder(serial_number=serial or x509.random_serial_number())
             .subject_name(name(title))
             .issuer_name(name(signed_by._title if signed_by else title))
             .public_key(self._key.public_key())
-            .serial_number(x509.random_serial_number())
             .not_valid_before(NOW - HOUR)
             .not_valid_after(NOW + DAY)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
@@ -69,11 +70,10 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         address = x509.IPAddress(ipaddress.ip_address(host))
         certificate = (
-            x509.CertificateBuilder()
+            x509.CertificateBuilder(serial_number=serial or x509.random_serial_number())
             .subject_name(name(common_name, organisation, before))
             .issuer_name(name(self._title))
             .public_key(key.public_key())
-            .serial_number(serial or x509.random_serial_number())
             .not_valid_before(begins)
             .not_valid_after(ends)
             .add_extension(
@@ -96,7 +96,7 @@ class Authority:
     ) -> bytes:
         """The list of everything revoked so far, as PEM; ``issuer``: how it writes this one's name."""
         for serial in serials:
-            builder = x509.RevokedCertificateBuilder().serial_number(serial)
+            builder = x509.RevokedCertificateBuilder(serial_number=serial)
             self._revoked.append(builder.revocation_date(NOW - HOUR).build())
         crl = (
             x509.CertificateRevocationListBuilder()

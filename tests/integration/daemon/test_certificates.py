@@ -253,6 +253,21 @@ def test_a_revoked_authority_takes_its_certificates_along(server: Server) -> Non
     assert server.is_served(server.somebody)
 
 
+def test_serial_numbers_may_be_long(server: Server) -> None:
+    """RFC 5280 allows 20 bytes, Go and OpenSSL take more; Python shows the first 35."""
+    long = int.from_bytes(b"z" * 40, "big")
+    below = Authority(server.directory, "below", signed_by=server.clients, serial=long + 2)
+    guest = below.issue("guest")
+    guest[0].write_bytes(guest[0].read_bytes() + below.path.read_bytes())
+    first, second = server.clients.issue("first", long), server.clients.issue("second", long + 1)
+    assert all(map(server.is_served, (first, second, guest)))
+    server.crl.write_bytes(server.clients.revoke(long, long + 2))
+    wait_for(lambda: not server.is_served(first), WAIT_S, "the revocation")
+    assert not server.is_served(guest)
+    assert server.is_served(second)
+    assert "Traceback" not in server.log()
+
+
 def test_a_damaged_list_leaves_the_former_one_in_use(server: Server) -> None:
     server.crl.write_bytes(server.clients.revoke(SERIAL))
     wait_for(lambda: not server.is_served(server.somebody), WAIT_S, "the revocation")

@@ -20,6 +20,9 @@ class CertificateCheck(Protocol):
     def is_revoked(self, issuer: str, serial: int) -> bool:
         """Whether the authority of this common name has revoked a certificate."""
 
+    def read_serial(self, certificate: bytes) -> int | None:
+        """The serial number of a certificate (DER); None if that cannot be read."""
+
     def may_be_root(self, certificate: bytes) -> bool:
         """Whether this certificate (DER) may name the user ``root``."""
 
@@ -59,19 +62,27 @@ class Guard:
             return f"client certificate is not valid for {' or '.join(self._hosts)}"
         if self._check is None:
             return ""
-        for shown in (certificate, *_list_authorities(tls)):
-            serial = int(shown["serialNumber"], 16)
+        own = tls.getpeercert(binary_form=True) or b""
+        for shown, encoded in ((certificate, own), *_list_authorities(tls)):
+            digits = shown["serialNumber"]
+            is_cut = digits.endswith("\\\n")  # ``ssl`` shows the first 35 bytes
+            serial = self._check.read_serial(encoded) if is_cut else int(digits, 16)
+            if serial is None:
+                return f"the serial number of {common_name_of(shown)!r} cannot be read"
             if self._check.is_revoked(common_name_of(shown, "issuer"), serial):
                 return f"certificate serial {serial:x} of {common_name_of(shown)!r} is revoked"
-        if name == ROOT and not self._check.may_be_root(tls.getpeercert(binary_form=True) or b""):
+        if name == ROOT and not self._check.may_be_root(own):
             return f"CN {ROOT!r} is reserved to another authority"
         return ""
 
 
-def _list_authorities(tls: Any) -> list[dict[str, Any]]:
+def _list_authorities(tls: Any) -> list[tuple[dict[str, Any], bytes]]:
     """The certificates that a caller has sent behind its own: etcd looks for all in the list."""
     chain = tls._sslobj.get_unverified_chain()  # noqa: SLF001 - public only from Python 3.13 on
-    return [certificate.get_info() for certificate in (chain or ())[1:]]
+    return [
+        (certificate.get_info(), ssl.PEM_cert_to_DER_cert(certificate.public_bytes()))
+        for certificate in (chain or ())[1:]
+    ]
 
 
 def outlives_authority(tls: ssl.SSLObject | None, authorities: Collection[str]) -> bool:

@@ -39,6 +39,13 @@ class Revocation:
         """See ``guard.CertificateCheck``."""
         return (_fold(issuer), serial) in self._revoked
 
+    def read_serial(self, certificate: bytes) -> int | None:
+        """See ``guard.CertificateCheck``."""
+        try:
+            return x509.load_der_x509_certificate(certificate).serial_number
+        except _UNREADABLE:
+            return None
+
     def may_be_root(self, certificate: bytes) -> bool:
         """See ``guard.CertificateCheck``."""
         if not self._root_authorities:
