@@ -365,6 +365,33 @@ def test_a_copy_that_fits_is_sent_although_the_store_is_larger(tmp_path: Path) -
         wait_for(partial(has_key, last, b"1499/0"), 30, "it has the state")
 
 
+@pytest.mark.parametrize("full", ["m1", "log"])
+def test_a_first_start_names_the_folder_that_has_no_room(tmp_path: Path, full: str) -> None:
+    with (
+        small_disk(tmp_path / full) as disk,
+        Cluster("raftkv", tmp_path) as cluster,
+        cluster.client() as client,
+    ):
+        peer, url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+        client.member_add([peer])
+        joiner = cluster.add_member(
+            "m1", url, peer, {"m0": cluster.members[0].peer_url, "m1": peer}
+        )
+        joiner.arguments += ["--initial-cluster-state", "existing"]
+        joiner.arguments += ["--wal-dir", str(disk / "wal")] if full == "log" else []
+        for left_bytes in (0, 16 << 10, 40 << 10, 1 << 20):
+            filler = fill(disk, left_bytes)
+            joiner.log.write_text("")
+            joiner.start()
+            wait_for(partial(has_ended, joiner), 20, "it gives up")
+            said = joiner.log.read_text().splitlines()[-1]
+            assert said.startswith(f"raftkvd: {disk}"), said
+            assert "free space there" in said
+            filler.unlink()
+        joiner.start()
+        wait_for(lambda: is_healthy(url), 20, "it has joined")
+
+
 def test_a_member_without_room_says_so_and_gets_the_state_later(tmp_path: Path) -> None:
     with (
         small_disk(tmp_path / "m2", size_mib=300) as disk,

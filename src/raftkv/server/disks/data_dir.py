@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,11 +22,13 @@ from raftkv.auth.v2_state import V2Auth
 from raftkv.backend import schema
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, View
+from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.index_building import prepare_index
 from raftkv.backend.key_index import IndexView, read_state
 from raftkv.backend.schema import Table
-from raftkv.disk_answers import read_anew, sync
+from raftkv.disk_answers import RESERVE_BYTES, has_room, read_anew, says_full, sync
 from raftkv.lease.lessor import Lessor
+from raftkv.log import limits as log_limits
 from raftkv.log.errors import StorageError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import Metadata, Wal, check_unused, create_log
@@ -177,7 +179,30 @@ def make_private(config: Config) -> None:
         if not os.access(config.data_dir, os.R_OK | os.W_OK | os.X_OK):
             raise PermissionError(13, "Permission denied")
     except OSError as error:
+        if says_full(error):
+            raise _explain_no_room(Path(error.filename).parent) from None
         raise ConfigError(f"--data-dir {config.data_dir}: {error.strerror}") from None
+
+
+def _explain_no_room(folder: Path) -> ConfigError:
+    needed_mib = (log_limits.SEGMENT_BYTES + 2 * RESERVE_BYTES) >> 20
+    return ConfigError(
+        f"{folder}: No space left on device: free space there and start again; a new member needs "
+        f"about {needed_mib} MiB"
+    )
+
+
+@contextmanager
+def _naming_full(folder: Path, needed_bytes: int) -> Iterator[None]:
+    """Ask the disk after a failure: LMDB has several words for a full one, among them EIO."""
+    try:
+        yield
+    except (OSError, StorageError, BackendError):
+        there = folder if folder.is_dir() else folder.parent
+        with suppress(OSError):
+            if not has_room(there, needed_bytes):
+                raise _explain_no_room(there) from None
+        raise
 
 
 def found_cluster(config: Config) -> None:
@@ -196,10 +221,27 @@ def create_files(
     a crash in between only means to begin again.
 
     Raises:
-        ConfigError: a snapshot was restored here for another member, whose log is elsewhere.
+        ConfigError: a snapshot was restored here for another member, whose log is elsewhere; or a
+            disk is full.
     """
     member, wal_dir = paths(config)
     make_private(config)
+    with _naming_full(member, RESERVE_BYTES):
+        _create_store(config, cluster_id, member_id)
+    metadata = Metadata(cluster_id, member_id)
+    first = Persist(
+        sequence=1,
+        hard_state=bootstrap_hard_state(len(founders)) if founders else None,
+        entries=bootstrap_entries(founders),
+        truncate_from=None,
+        must_sync=True,
+    )
+    with _naming_full(wal_dir, log_limits.SEGMENT_BYTES):
+        create_log(wal_dir, metadata, first)
+
+
+def _create_store(config: Config, cluster_id: ClusterId, member_id: MemberId) -> None:
+    member, _ = paths(config)
     environment = Environment(member / "store")
     with closing(environment.view()) as view:
         is_restored = view.number(schema.META_APPLIED_INDEX) > 0
@@ -218,15 +260,6 @@ def create_files(
     environment.close()
     for directory in (member / "store", member, config.data_dir, config.data_dir.parent):
         sync_directory(directory)  # a log that is there promises that the store is
-    metadata = Metadata(cluster_id, member_id)
-    first = Persist(
-        sequence=1,
-        hard_state=bootstrap_hard_state(len(founders)) if founders else None,
-        entries=bootstrap_entries(founders),
-        truncate_from=None,
-        must_sync=True,
-    )
-    create_log(wal_dir, metadata, first)
 
 
 def open_files(config: Config, progress: StartProgress) -> Opened:
