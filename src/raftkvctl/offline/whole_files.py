@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
-import os
 from pathlib import Path
+from typing import Final
+
+from raftkv.log.segment import sync_directory
+
+_NOT_POSSIBLE: Final = (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
 
 
 def put_in_place(partial_file: Path, target: Path) -> None:
@@ -18,12 +21,9 @@ def put_in_place(partial_file: Path, target: Path) -> None:
         OSError: it cannot be renamed, or the disk has failed.
     """
     partial_file.replace(target)
-    with contextlib.suppress(PermissionError):
-        descriptor = os.open(target.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        except OSError as error:
-            if error.errno not in (errno.EINVAL, errno.ENOTSUP):
-                raise
-        finally:
-            os.close(descriptor)
+    try:
+        sync_directory(target.parent)
+    except OSError as error:
+        first = error.__cause__ or error  # whatever a sync is refused for, it is called EIO
+        if not isinstance(first, OSError) or first.errno not in _NOT_POSSIBLE:
+            raise

@@ -37,7 +37,7 @@ def test_the_name_of_a_snapshot_is_synced(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(
-    ("number", "code"), [(errno.EINVAL, 0), (errno.EACCES, 0), (errno.EIO, 1)]
+    ("number", "code"), [(errno.EINVAL, 0), (errno.ENOTSUP, 0), (errno.EACCES, 0), (errno.EIO, 1)]
 )
 def test_a_directory_that_cannot_be_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, code: int
