@@ -12,7 +12,6 @@ import asyncio
 import json
 import logging
 import os
-import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
@@ -29,6 +28,7 @@ from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import INCOMING_PREFIX
 from raftkv.server.peers.links import PeerHost, hello
 from raftkv.server.process.pace import Pace
+from raftkv.server.sockets.listeners import probe_when_silent
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.values import ClusterId, Index, MemberId, Term
 
@@ -86,7 +86,8 @@ async def send_snapshot(
     )
     front = {"index": spool.index, "term": spool.term, "leader_term": leader_term}
     try:
-        _probe_when_silent(writer)
+        with suppress(AttributeError, OSError):  # not Linux; or closed already
+            probe_when_silent(writer.get_extra_info("socket"), PROBE_EVERY_S, PROBES_MAX)
         named = {**front, "id": spool.snapshot_id, "size": spool.size_bytes}
         await _write(writer, hello("snapshot", host, to, {"snapshot": named}))
         answer = json.loads(await asyncio.wait_for(reader.readline(), CONNECT_TIMEOUT_S))
@@ -105,16 +106,6 @@ async def send_snapshot(
         return bool(json.loads(answer).get("installed"))
     finally:
         writer.close()
-
-
-def _probe_when_silent(writer: asyncio.StreamWriter) -> None:
-    """Have the kernel ask whether the receiver's machine still knows this connection."""
-    with suppress(AttributeError, OSError):  # not Linux; or closed already
-        raw = writer.get_extra_info("socket")
-        raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_EVERY_S)
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_EVERY_S)
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, PROBES_MAX)
 
 
 async def _send_file(writer: asyncio.StreamWriter, spool: Spool, offset: int, pace: Pace) -> None:

@@ -210,7 +210,7 @@ def bind(url: Url) -> list[socket.socket]:
         except OSError:
             continue  # no IPv6 on this machine
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        _probe_the_silent(listener)
+        probe_when_silent(listener, PROBE_EVERY_S)  # connections inherit it
         if family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         try:
@@ -225,11 +225,13 @@ def bind(url: Url) -> list[socket.socket]:
     return out
 
 
-def _probe_the_silent(listener: socket.socket) -> None:
-    """Let the kernel ask callers that say nothing whether they are there; connections inherit it."""
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_EVERY_S)
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_EVERY_S)
+def probe_when_silent(raw: socket.socket, every_s: int, probes_max: int | None = None) -> None:
+    """Have the kernel ask a silent other end whether it is there, up to ``probes_max`` times."""
+    raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, every_s)
+    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, every_s)
+    if probes_max is not None:
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes_max)
 
 
 def _bind_file(url: Url) -> socket.socket:
