@@ -55,6 +55,15 @@ def cluster_id_of(members: Iterable[Member]) -> ClusterId:
     return ClusterId(int.from_bytes(digest[:8], "big"))
 
 
+def restored_cluster_id(founded: ClusterId, checksum: int) -> ClusterId:
+    """The id of a cluster that begins with rows; not as in etcd, where the flags alone decide.
+
+    Raft takes members at the same index and term to have the same state. Those that begin with
+    other rows, or with none, must belong to another cluster.
+    """
+    return ClusterId(_hash(f"{founded:x} {checksum:x}"))
+
+
 def _hash(text: str) -> MemberId:
     digest = hashlib.sha1(text.encode(), usedforsecurity=False).digest()
     return MemberId(int.from_bytes(digest[:8], "big"))

@@ -15,7 +15,7 @@ from etcdwire.changes.rows import Row, key_of
 from etcdwire.data_classes import frozen
 from kvclient.archive import ArchiveError
 from raftkv.backend import schema
-from raftkv.backend.environment import Environment
+from raftkv.backend.environment import Environment, RowWrite
 from raftkv.backend.errors import StorageError
 from raftkv.backend.index_building import prepare_index
 from raftkv.backend.schema import Table
@@ -23,13 +23,14 @@ from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
 from raftkv.log.segment import sync_directory
 from raftkv.log.wal import Metadata, create_log
+from raftkv.member_ids import restored_cluster_id
 from raftkv.replica.codecs.replica_state import founding_state
 from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import bootstrap_hard_state
 from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.replay import Continuation, follow, write_replayed
-from raftkv.snapshot.restore import import_file
+from raftkv.snapshot.restore import RowWriter, import_file
 from raftkv.snapshot.source import check_hash, database_bytes
 from raftkv.values import ClusterId, Member, MemberId
 from raftkvctl.offline.live_keys import count_live_keys
@@ -198,10 +199,28 @@ def replay(path: Path, target: Path, continuation: Continuation) -> None:
         partial_file.unlink(missing_ok=True)
 
 
+class _SummedRows:
+    """Passes rows on, and keeps a checksum of all (``RowWriter``)."""
+
+    def __init__(self, writer: RowWriter) -> None:
+        self._writer = writer
+        self.checksum = 0
+
+    def append_rows(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        for key, row in rows:
+            self.checksum = crc32c(row, crc32c(key, self.checksum))
+        self._writer.append_rows(table, rows)
+
+    def write_rows(self, rows: list[RowWrite]) -> None:
+        for _, key, row in rows:
+            self.checksum = crc32c(row or b"", crc32c(key, self.checksum))
+        self._writer.write_rows(rows)
+
+
 def _write(
-    fill: Callable[[Environment], object],
+    fill: Callable[[RowWriter], object],
     target: Target,
-    cluster_id: ClusterId,
+    founded_id: ClusterId,
     member_id: MemberId,
     members: list[Member],
 ) -> None:
@@ -218,7 +237,9 @@ def _write(
     number = schema.encode_number
     index, term, state = founding_state(members)
     try:
-        fill(environment)
+        summed = _SummedRows(environment)
+        fill(summed)
+        cluster_id = restored_cluster_id(founded_id, summed.checksum)
         environment.write_rows(
             [
                 (Table.META, schema.META_APPLIED_INDEX, number(index)),

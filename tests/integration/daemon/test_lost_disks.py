@@ -185,11 +185,38 @@ def test_a_restored_member_does_not_apply_its_former_log(tmp_path: Path) -> None
         restore(snapshot, target, skip_hash_check=False)
         assert "is from before that: move it away" in start_refused(member)
         wal.rename(tmp_path / "former")
+        assert "move the files of" in start_refused(member)
+        (tmp_path / "m0" / "member" / "wal").rename(wal)
         for _ in range(2):
             cluster.start_members()
             with cluster.client() as client:
                 assert client.get(b"state") == b"good"
             member.kill()
+
+
+def test_a_founder_that_was_not_restored_is_refused_or_gets_the_rows(tmp_path: Path) -> None:
+    snapshot = tmp_path / "snapshot"
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        with cluster.client() as client, snapshot.open("wb") as file:
+            client.put(b"state", b"good")
+            client.snapshot(file.write)
+        cluster.kill()
+        founders = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members)
+        for one in cluster.members:
+            shutil.rmtree(tmp_path / one.name)
+        *restored, forgotten = cluster.members
+        for one in restored:
+            data_dir = tmp_path / one.name
+            target = Target(one.name, data_dir, None, founders, "etcd-cluster", one.peer_url)
+            restore(snapshot, target, skip_hash_check=False)
+            one.start()
+        cluster.wait_healthy()
+        assert "is a member of cluster" in start_refused(forgotten)
+        forgotten.arguments.append("--initial-cluster-state=existing")
+        forgotten.start()
+        cluster.wait_healthy()
+        with cluster.client([forgotten.client_url]) as client:
+            assert client.get(b"state") == b"good"
 
 
 def is_stored(store: Path, value: bytes) -> bool:

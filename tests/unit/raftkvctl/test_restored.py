@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from types import FrameType
 
 import pytest
 
 from etcdwire.hot import encode_key_value
+from etcdwire.protobuf import encode
 from raftkv.bbolt.writer import write_database
-from raftkv.server.disks.data_dir import has_member
+from raftkv.server.disks.data_dir import found_cluster, has_member
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
 from raftkv.snapshot import etcd_form as form
-from raftkvctl.offline import restore
+from raftkvctl.offline import member_directory, restore
 from raftkvctl.options import UsageError
 
 URL = "http://localhost:2380"
@@ -78,3 +80,50 @@ def test_a_member_never_starts_on_half_of_what_was_restored(
             assert not kill_at(0, snapshot, data_dir, wal_dir), "it can be repeated"
             assert has_member(config)
     assert refused > 5
+
+
+def write_snapshot(path: Path, value: bytes, lease_s: int = 60) -> Path:
+    row = form.encode_revision(2), encode_key_value(b"a", 2, 2, 1, value, 0)
+    lease = (7).to_bytes(8, "big"), encode(form.LeaseRow(7, lease_s))
+    with path.open("wb") as file:
+        write_database(file, [(form.KEY, [row]), (form.LEASE, [lease])])
+    return path
+
+
+@pytest.mark.parametrize("is_log_elsewhere", [False, True])
+def test_no_new_log_is_begun_for_restored_rows(tmp_path: Path, is_log_elsewhere: bool) -> None:
+    """It would begin with the first entry: who joins would be sent that, and none of the rows."""
+    data_dir, written = tmp_path / "data", tmp_path / "written" if is_log_elsewhere else None
+    target = restore.Target("default", data_dir, written, f"default={URL}", "etcd-cluster", URL)
+    restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)
+    config = check(read([f"--data-dir={data_dir}", f"--wal-dir={tmp_path / 'wal'}"], {}))
+    for begin in (found_cluster,) if is_log_elsewhere else (has_member, found_cluster):
+        with pytest.raises(ConfigError, match="its log is not in"):
+            begin(config)
+    target.log_dir.rename(config.wal_dir)
+    assert has_member(config)
+
+
+def test_founders_are_of_one_cluster_only_if_they_begin_with_the_same(tmp_path: Path) -> None:
+    """Their logs agree whatever they hold, so nothing else tells them apart."""
+    urls = {"a": URL, "b": "http://localhost:2381"}
+    founders, data_dir = ",".join(map("=".join, urls.items())), tmp_path / "data"
+
+    def take_id() -> int:
+        cluster_id = member_directory.inspect(data_dir, None).cluster_id
+        shutil.rmtree(data_dir)
+        return cluster_id
+
+    found_cluster(
+        check(read([f"--data-dir={data_dir}", "--name=a", f"--initial-cluster={founders}"], {}))
+    )
+    seen = {take_id()}
+    for value, lease_s, bump in product((b"1", b"2"), (60, 61), (0, 1000)):
+        snapshot, ids = write_snapshot(tmp_path / "snapshot", value, lease_s), set()
+        for name, url in urls.items():
+            target = restore.Target(name, data_dir, None, founders, "etcd-cluster", url)
+            restore.restore(snapshot, target, skip_hash_check=True, bump_revision=bump)
+            ids.add(take_id())
+        assert len(ids) == 1
+        assert ids.isdisjoint(seen)
+        seen |= ids

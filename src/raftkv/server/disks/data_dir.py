@@ -117,7 +117,7 @@ def has_member(config: Config) -> bool:
     if old.is_dir() and not store.exists():
         old.rename(store)  # stopped between the two renames of a snapshot's installation
         sync_directory(member)
-    has_log = wal.is_dir() and bool(list_segments(wal))
+    has_log = _has_log(wal)
     has_store = (store / "data.mdb").exists()
     if (config.data_dir / UNFINISHED).exists() and not has_store:
         raise ConfigError(
@@ -129,9 +129,14 @@ def has_member(config: Config) -> bool:
             f"--data-dir {config.data_dir}: there is a log in {wal} but no store: the directory "
             "is damaged or not mounted; nothing was changed",
         )
-    if has_store and not has_log and (member / _INCARNATION).exists():
+    has_had_log = (member / _INCARNATION).exists() or _has_log(member / "wal")
+    if has_store and not has_log and has_had_log:
         raise _explain_missing_log(config)
     return has_log and has_store
+
+
+def _has_log(directory: Path) -> bool:
+    return directory.is_dir() and bool(list_segments(directory))
 
 
 def _explain_missing_log(config: Config) -> ConfigError:
@@ -139,7 +144,7 @@ def _explain_missing_log(config: Config) -> ConfigError:
     member, wal = paths(config)
     usual = member / "wal"
     remedy = "mount its disk, or give the --wal-dir that it had"
-    if usual.is_dir() and list_segments(usual):
+    if _has_log(usual):
         remedy = f"move the files of {usual} there, or leave --wal-dir out"
     return ConfigError(
         f"--data-dir {config.data_dir} holds a member, but its log is not in {wal}: {remedy}; "
@@ -148,10 +153,11 @@ def _explain_missing_log(config: Config) -> ConfigError:
 
 
 def _explain_former_log(config: Config) -> ConfigError:
-    """The same flags give the same IDs: the log's entries would be applied to the snapshot again."""
+    """The same flags give the same member: the log's entries would be applied to the snapshot."""
     return ConfigError(
         f"--data-dir {config.data_dir} was restored from a snapshot, but the log in {config.wal_dir} "
-        "is from before that: move it away and start again; nothing was changed"
+        "is from before that: move it away, and put the log that the restore wrote in its place; "
+        "nothing was changed"
     )
 
 
@@ -221,8 +227,9 @@ def create_files(
     a crash in between only means to begin again.
 
     Raises:
-        ConfigError: a snapshot was restored here for another member, whose log is elsewhere; or a
-            disk is full.
+        ConfigError: a snapshot was restored here, whose log is elsewhere. One that begins with the
+            first entry would give those who join the members, and none of the rows (ADR 3).
+            Or a disk is full.
     """
     member, wal_dir = paths(config)
     make_private(config)
@@ -245,8 +252,7 @@ def _create_store(config: Config, cluster_id: ClusterId, member_id: MemberId) ->
     environment = Environment(member / "store")
     with closing(environment.view()) as view:
         is_restored = view.number(schema.META_APPLIED_INDEX) > 0
-        owner = view.number(schema.META_CLUSTER_ID), view.number(schema.META_MEMBER_ID)
-    if is_restored and owner != (cluster_id, member_id):
+    if is_restored:
         environment.close()
         raise _explain_missing_log(config)
     number = schema.encode_number
