@@ -13,7 +13,8 @@ import pytest
 from etcdwire.hot import encode_key_value
 from etcdwire.protobuf import encode
 from raftkv.bbolt.writer import write_database
-from raftkv.server.disks.data_dir import found_cluster, has_member
+from raftkv.server.disks.data_dir import found_cluster, has_member, next_incarnation, open_files
+from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
 from raftkv.snapshot import etcd_form as form
@@ -127,3 +128,18 @@ def test_founders_are_of_one_cluster_only_if_they_begin_with_the_same(tmp_path: 
         assert len(ids) == 1
         assert ids.isdisjoint(seen)
         seen |= ids
+
+
+def test_the_log_of_a_restore_does_not_admit_the_former_store(tmp_path: Path) -> None:
+    """The restored cluster would take it for a member that is far ahead."""
+    wal = tmp_path / "wal"
+    config = check(read([f"--data-dir={tmp_path / 'former'}", f"--wal-dir={wal}"], {}))
+    found_cluster(config)
+    next_incarnation(config.data_dir / "member")
+    shutil.rmtree(wal)
+    target = restore.Target(
+        "default", tmp_path / "new", wal, f"default={URL}", "etcd-cluster", URL
+    )
+    restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)
+    with pytest.raises(ConfigError, match="give both directories that it wrote"):
+        open_files(config, StartProgress())

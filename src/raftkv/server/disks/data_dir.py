@@ -300,17 +300,14 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     environment = Environment(member / "store")
     view = StoreView(environment.view())
     kv.use_view(view)
-    stored = view.view.number(schema.META_MEMBER_ID)
-    metadata = contents.metadata
-    if stored != metadata.member_id:
-        raise ConfigError(
-            f"--data-dir {config.data_dir}: the store belongs to member {stored:x} and the log to "
-            f"member {metadata.member_id:x}; nothing was changed",
-        )
+    metadata, hard_state = contents.metadata, contents.hard_state
+    try:
+        _check_own_log(config, view.view, metadata, hard_state.term)
+    except ConfigError:
+        for opened in (view.view, environment, wal):
+            opened.close()
+        raise
     machine, applied, term, state = load_machine(view, kv)
-    hard_state = contents.hard_state
-    if term == _FOUNDING_TERM < hard_state.term and not (member / _INCARNATION).exists():
-        raise _explain_former_log(config)
     boot = Boot(
         member_id=MemberId(metadata.member_id),
         incarnation=next_incarnation(member),
@@ -332,6 +329,29 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         boot,
         contents.repaired_bytes,
     )
+
+
+def _check_own_log(config: Config, view: View, log: Metadata, log_term: int) -> None:
+    """A member keeps its ID through a restore with the same flags; its cluster does not.
+
+    Raises:
+        ConfigError: store and log do not belong together.
+    """
+    member_id, cluster_id = map(view.number, (schema.META_MEMBER_ID, schema.META_CLUSTER_ID))
+    if member_id != log.member_id:
+        raise ConfigError(
+            f"--data-dir {config.data_dir}: the store belongs to member {member_id:x} and the log "
+            f"to member {log.member_id:x}; nothing was changed",
+        )
+    has_run = (paths(config)[0] / _INCARNATION).exists()
+    if view.number(schema.META_APPLIED_TERM) == _FOUNDING_TERM < log_term and not has_run:
+        raise _explain_former_log(config)
+    if cluster_id != log.cluster_id:
+        raise ConfigError(
+            f"--data-dir {config.data_dir}: the store belongs to cluster {cluster_id:x} and the log "
+            f"in {config.wal_dir} to cluster {log.cluster_id:x}: after a restore give both "
+            "directories that it wrote; nothing was changed",
+        )
 
 
 def _prepare_keys(store: Path, progress: StartProgress) -> KeyValueStore:
