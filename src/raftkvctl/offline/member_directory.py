@@ -11,6 +11,7 @@ from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.schema import Table
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.wal import read_log
+from raftkv.replica.booting import view_log
 from raftkv.replica.inputs import Boot
 from raftkv.replica.members.forcing import read_membership
 from raftkv.values import Index, Member, MemberId, Term
@@ -59,16 +60,14 @@ def inspect(data_dir: Path, wal_dir: Path | None) -> DirectoryFacts:
         applied_term=Term(view.number(schema.META_APPLIED_TERM)),
         state=view.get(Table.META, schema.META_REPLICA_STATE) or b"",
     )
-    last_term, last_index = boot.log_start_term, boot.log_start
-    if contents.entries:
-        last_term, last_index = contents.entries[-1].term, contents.entries[-1].index
+    log, _ = view_log(boot)  # as a start sees it: entries that the store contradicts do not count
     members = read_membership(boot).members
     facts = DirectoryFacts(
         contents.metadata.cluster_id,
         boot.member_id,
-        max(hard_state.term, last_term),
-        max(last_term, boot.applied_term),
-        max(last_index, boot.applied),
+        max(hard_state.term, log.last_term),
+        log.last_term,
+        log.last,
         max(hard_state.commit, boot.applied),
         boot.applied,
         view.number(schema.META_REVISION),
