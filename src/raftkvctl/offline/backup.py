@@ -7,13 +7,12 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from raftkv.backend.environment import Environment
+from raftkv.backend.environment import Environment, read_position
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.disk_answers import sync
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import read_log
-from raftkvctl.offline import member_directory
 from raftkvctl.options import UsageError
 
 ATTEMPTS: Final = 3
@@ -90,11 +89,10 @@ def _copy(source: Place, target: Place) -> None:
 def _is_whole(target: Place) -> bool:
     """Whether the log begins no later than the store ends."""
     try:
-        facts = member_directory.inspect(target.data_dir, target.wal_dir)
         contents, _, _ = read_log(target.log)
     except LogError as error:
         raise UsageError(str(error)) from None
-    return contents.start_index <= facts.applied_index
+    return contents.start_index <= read_position(target.store / "data.mdb")[0]
 
 
 def _make_durable(target: Place) -> None:

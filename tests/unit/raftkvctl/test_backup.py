@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from raftkv.log.wal import Wal
 from raftkv.server.disks.data_dir import found_cluster, next_incarnation
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkvctl.offline.backup import Place, copy_member
+from raftkvctl.options import UsageError
 
 
 @pytest.mark.parametrize("has_wal_dir", [False, True])
@@ -26,3 +29,14 @@ def test_every_file_and_name_of_a_backup_is_synced(
     made = [disk, *disk.rglob("*")]
     assert {"data.mdb", "incarnation", "0000000000000001.wal"} <= {path.name for path in made}
     assert [path for path in made if path.stat().st_ino not in synced] == []
+
+
+def test_no_copy_is_left_whose_log_begins_behind_its_store(tmp_path: Path) -> None:
+    """So it is when the member has trimmed its log while the store was copied."""
+    config = check(flags.read(["--data-dir", str(tmp_path / "source")], {}))
+    found_cluster(config)
+    with closing(Wal.open(config.wal_dir)[0]) as wal:
+        wal.trim_to(1, 1)
+    with pytest.raises(UsageError, match="the log was trimmed while it was copied"):
+        copy_member(Place(config.data_dir), Place(tmp_path / "copy"))
+    assert not (tmp_path / "copy" / "member").exists()
