@@ -129,6 +129,7 @@ class _Daemon:
     def run(self) -> int:
         """Check, open, serve, stop."""
         config = self._config
+        data_dir.move_restored_log(config)
         is_restart = data_dir.has_member(config)
         if not is_restart:
             check_first_start(config)

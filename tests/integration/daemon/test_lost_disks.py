@@ -185,8 +185,6 @@ def test_a_restored_member_does_not_apply_its_former_log(tmp_path: Path) -> None
         restore(snapshot, target, skip_hash_check=False)
         assert "is from before that: move it away" in start_refused(member)
         wal.rename(tmp_path / "former")
-        assert "move the files of" in start_refused(member)
-        (tmp_path / "m0" / "member" / "wal").rename(wal)
         for _ in range(2):
             cluster.start_members()
             with cluster.client() as client:

@@ -13,7 +13,14 @@ import pytest
 from etcdwire.hot import encode_key_value
 from etcdwire.protobuf import encode
 from raftkv.bbolt.writer import write_database
-from raftkv.server.disks.data_dir import found_cluster, has_member, next_incarnation, open_files
+from raftkv.log.wal import read_log
+from raftkv.server.disks.data_dir import (
+    found_cluster,
+    has_member,
+    move_restored_log,
+    next_incarnation,
+    open_files,
+)
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
@@ -101,8 +108,12 @@ def test_no_new_log_is_begun_for_restored_rows(tmp_path: Path, is_log_elsewhere:
     for begin in (found_cluster,) if is_log_elsewhere else (has_member, found_cluster):
         with pytest.raises(ConfigError, match="its log is not in"):
             begin(config)
-    target.log_dir.rename(config.wal_dir)
+    if is_log_elsewhere:
+        target.log_dir.rename(config.wal_dir)
+    move_restored_log(config)
     assert has_member(config)
+    assert read_log(config.wal_dir)[0].start_index > 0
+    assert not list(target.log_dir.glob("*.wal"))
 
 
 def test_founders_are_of_one_cluster_only_if_they_begin_with_the_same(tmp_path: Path) -> None:

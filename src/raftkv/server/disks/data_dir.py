@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
@@ -135,6 +136,32 @@ def has_member(config: Config) -> bool:
     return has_log and has_store
 
 
+def move_restored_log(config: Config) -> None:
+    """Bring the log of a member that has never run to ``--wal-dir``: a restore may not have had that.
+
+    Raises:
+        ConfigError: there is no room for it.
+    """
+    member, wal = paths(config)
+    usual = member / "wal"
+    if (member / _INCARNATION).exists() or _has_log(wal) or not _has_log(usual):
+        return
+    segment, *others = list_segments(usual)
+    if others:  # a copy of a member: they could not arrive at once
+        return
+    unfinished = wal / f"{segment.name}.moving"
+    with _naming_full(wal, log_limits.SEGMENT_BYTES):
+        wal.mkdir(mode=0o700, parents=True, exist_ok=True)
+        shutil.copy(segment, unfinished)
+        with unfinished.open("rb") as file:
+            sync(file.fileno())
+    unfinished.rename(wal / segment.name)
+    for directory in (wal, wal.parent):
+        sync_directory(directory)
+    segment.unlink()
+    sync_directory(usual)
+
+
 def _has_log(directory: Path) -> bool:
     return directory.is_dir() and bool(list_segments(directory))
 
@@ -156,8 +183,7 @@ def _explain_former_log(config: Config) -> ConfigError:
     """The same flags give the same member: the log's entries would be applied to the snapshot."""
     return ConfigError(
         f"--data-dir {config.data_dir} was restored from a snapshot, but the log in {config.wal_dir} "
-        "is from before that: move it away, and put the log that the restore wrote in its place; "
-        "nothing was changed"
+        "is from before that: move it away and start again; nothing was changed"
     )
 
 
@@ -228,8 +254,8 @@ def create_files(
 
     Raises:
         ConfigError: a snapshot was restored here, whose log is elsewhere. One that begins with the
-            first entry would give those who join the members, and none of the rows (ADR 3).
-            Or a disk is full.
+            first entry would give those who join the members, and none of the rows (ADR 3). Or a
+            disk is full.
     """
     member, wal_dir = paths(config)
     make_private(config)
