@@ -1,6 +1,7 @@
 """Files and folders that people name: truncated, mistaken for each other, or without room."""
 
 import io
+import os
 import shutil
 import tarfile
 from collections import namedtuple
@@ -85,6 +86,30 @@ def test_an_engine_that_does_not_run_is_named_and_leaves_nothing(
     with pytest.raises(NeedsOperator, match=reason):
         install.install_engine(paths, bundle)
     assert not list(paths.engines.iterdir())
+
+
+def test_a_refused_engine_is_tried_again_only_after_a_while(paths, tmp_path):
+    runs = tmp_path / "runs"
+    wheel = write_wheel(tmp_path, "9.9.9", f"open({str(runs)!r}, 'a').write('x'); import left_out")
+    bundle = pack(tmp_path / "raftkv", **{wheel.name: wheel.read_bytes()})
+    for tries, is_old in ((1, False), (1, True), (2, False)):
+        with pytest.raises(NeedsOperator, match="No module named 'left_out'"):
+            install.install_engine(paths, bundle)
+        assert len(runs.read_text()) == tries
+        if is_old:
+            os.utime(paths.var / "engine-refused", (0, 0))
+    good = write_wheel(tmp_path, "9.9.9")
+    assert install.install_engine(paths, pack(bundle, **{good.name: good.read_bytes()})) == "9.9.9"
+
+
+def test_an_attached_engine_is_installed_again_for_another_python(paths, tmp_path):
+    wheel = write_wheel(tmp_path, "9.9.9")
+    bundle = pack(tmp_path / "raftkv", **{wheel.name: wheel.read_bytes()})
+    install.install_engine(paths, bundle)
+    (packages,) = paths.engine.glob("lib/python3.*")
+    packages.rename(packages.with_name("python3.8"))
+    install.install_engine(paths, bundle)
+    assert install.host.run_program([str(paths.engine / "bin/raftkvd")]) == "hello\n"
 
 
 def test_a_truncated_etcd_is_named(tmp_path):

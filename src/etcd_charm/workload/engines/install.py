@@ -5,6 +5,7 @@ running member. Each set of wheels gets a directory and a virtual environment of
 and no network: a wheel is a zip file, and a pure or prebuilt one needs only to be unpacked.
 """
 
+import contextlib
 import hashlib
 import json
 import platform
@@ -12,6 +13,7 @@ import re
 import shutil
 import sys
 import tarfile
+import time
 import zipfile
 from configparser import ConfigParser
 from configparser import Error as ConfigParserError
@@ -30,6 +32,8 @@ COMPLETE_MARK: Final = "complete"
 COMMANDS: Final = ("raftkvd", "raftkvctl")
 SYNC_TIMEOUT_S: Final = 900.0
 """It takes along whatever else waits for that disk."""
+REFUSAL_HOLDS_S: Final = 600
+"""To try a bundle takes seconds of each hook. The cause may be the machine's, and pass."""
 _DIGEST_CHARS: Final = 12
 _NAME_PARTS: Final = 5
 """Of a wheel's name, at least: distribution, version and three tags."""
@@ -49,8 +53,9 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
     if bundle is not None and bundle.is_file() and bundle.stat().st_size > 0:
         digest = _hash_file(bundle)
         target = paths.engines / f"bundle-{digest}"
-        if not is_complete(target):
-            _install_bundle(bundle, target)
+        # An upgrade of the distribution brings another Python, which finds no packages there.
+        if not (is_complete(target) and (target / f"lib/python3.{sys.version_info[1]}").is_dir()):
+            _install_unless_refused(bundle, target, paths.var / "engine-refused")
     else:
         digest = _hash_names(paths.wheelhouse)
         target = paths.engines / f"charm-{digest}"
@@ -59,6 +64,21 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
     _switch(paths, target)
     version: str = json.loads((target / COMPLETE_MARK).read_text())["version"]
     return version
+
+
+def _install_unless_refused(bundle: Path, target: Path, note: Path) -> None:
+    """Install a bundle, or repeat what was said of it a short while ago."""
+    with contextlib.suppress(OSError):
+        name, _, reason = note.read_text().partition("\n")
+        if name == target.name and abs(time.time() - note.stat().st_mtime) < REFUSAL_HOLDS_S:
+            raise NeedsOperator(reason)
+    note.unlink(missing_ok=True)
+    try:
+        _install_bundle(bundle, target)
+    except NeedsOperator as need:
+        with contextlib.suppress(OSError):
+            host.write_file(note, f"{target.name}\n{need}", mode=0o644)
+        raise
 
 
 def _install_bundle(bundle: Path, target: Path) -> None:
