@@ -111,7 +111,7 @@ def describe(facts: Facts, plan: Plan) -> Report:
         return Report(Level.MAINTENANCE, "paused: run the action resume")
     if facts.clock_problem:
         return Report(Level.BLOCKED, facts.clock_problem)
-    disk = _describe_bad_disk(facts.engine.disk)
+    disk = describe_bad_disk(facts.engine.disk)
     if disk:
         return Report(Level.BLOCKED, disk)
     view = facts.view
@@ -255,7 +255,8 @@ def _describe_move(facts: Facts) -> str:
     return f"moves to {facts.peer_url} once another unit reaches it there"
 
 
-def _describe_bad_disk(disk: Disk) -> str:
+def describe_bad_disk(disk: Disk) -> str:
+    """Return why the disk of the data takes no more; empty if it does."""
     if disk.is_read_only:
         return "the disk of the data is read-only: see dmesg on the machine"
     if disk.lacks_inodes:

@@ -7,7 +7,14 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, LogPosition, MemberId, RebuildState, StandbyView
+from etcd_charm.cluster.facts import (
+    DataState,
+    Disk,
+    LogPosition,
+    MemberId,
+    RebuildState,
+    StandbyView,
+)
 from etcd_charm.cluster.steps import ForceAlone, StopForRebuild, StopMember
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
@@ -249,6 +256,12 @@ def test_diagnose_asks_for_a_time_or_a_moment(bench):
     ]
 
 
+def test_a_hook_looks_whether_a_disarmed_alarm_is_back(bench):
+    b = bench()
+    run_action(b, "alarm-disarm", b.found())
+    assert b.engine.wakes[-1][1] == "an alarm may be back"
+
+
 def test_no_alarm_is_said_too(bench):
     b = bench()
     assert run_action(b, "alarm-list", b.found())["output"] == "no alarm is raised"
@@ -386,6 +399,10 @@ def test_foreign_data_is_adopted_only_when_it_is_confirmed(bench):
     assert "another cluster" in state.unit_status.message
     with pytest.raises(testing.ActionFailed, match="confirm=true"):
         run_action(b, "adopt-data", state)
+    b.engine.disk = Disk(total_bytes=1 << 30)
+    with pytest.raises(testing.ActionFailed, match=r"nothing was adopted: the disk .* is full"):
+        run_action(b, "adopt-data", state, confirm=True)
+    b.engine.disk = Disk()
     run_action(b, "adopt-data", state, confirm=True)
     assert b.engine.is_running
 

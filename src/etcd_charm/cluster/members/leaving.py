@@ -146,7 +146,7 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
     survivors = _order_survivors(facts, view, own)
     helpers = tuple(url for voter in survivors for url in voter.client_urls)
     if not own.is_learner and not keeps_quorum_without(view, own):
-        # The engine checks this too, but one that has just been handed the lead knows too little.
+        # etcd, and raftkvd of an earlier charm, allow it when they have just been handed the lead.
         reason = (
             "without this member the others that take part are no majority: see the action health"
         )

@@ -26,6 +26,8 @@ from etcd_charm.reconcile.actions.context import (
 
 HASH_TRIES = 5
 """A compaction between two members' answers makes them incomparable; then all are asked again."""
+ALARM_BACK_S = 25
+"""NOSPACE comes back with the next write. The watch, which asks every 20 s, may not have seen it end."""
 
 
 class MaintenanceActions:
@@ -89,6 +91,8 @@ class MaintenanceActions:
     def _disarm(self, event: ops.ActionEvent) -> None:
         _, facts = self.context.observe()
         count = self.context.workload.maintenance.disarm_alarms(list_urls(demand_view(facts)))
+        if count:
+            self.context.workload.schedule_wake(facts.unit, ALARM_BACK_S, "an alarm may be back")
         event.set_results({"count": str(count), "output": f"{count} alarm(s) disarmed"})
 
     def _check_consistency(self, event: ops.ActionEvent) -> None:

@@ -12,7 +12,7 @@ from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
 from etcd_charm.cluster.members.rollout import are_others_healthy
 from etcd_charm.cluster.plan import UNUSABLE
-from etcd_charm.cluster.status import CUT_OFF, FENCED
+from etcd_charm.cluster.status import CUT_OFF, FENCED, describe_bad_disk
 from etcd_charm.reconcile.actions.context import (
     ActionContext,
     ActionRefused,
@@ -305,6 +305,8 @@ class MemberActions:
             raise ActionRefused(
                 "the data becomes this application's: repeat this with confirm=true"
             )
+        if disk := describe_bad_disk(facts.engine.disk):
+            raise ActionRefused(f"nothing was adopted: {disk}")
         self.context.workload.adopt_data(facts.claim.token, juju.storage)
         if juju.is_leader:  # an earlier charm claimed without recording that auth may be on
             self.context.lead(juju)[bags.ACCESS] = UNKNOWN
