@@ -267,6 +267,8 @@ class EngineFacts:
     is_running: bool = False
     is_ready: bool = True
     """Whether it has served since it was started; without a quorum it cannot begin to."""
+    no_quorum_since_s: int = 0
+    """Since when every look of this unit has found no quorum, after the member's last start; else 0."""
     start_progress: str = ""
     """What an engine that is not ready yet says of its start."""
     is_locked: bool = False

@@ -17,6 +17,7 @@ from typing import TypedDict, TypeVar
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.facts import ClusterView, MemberId, MemberView, StandbyView
+from etcd_charm.workload.machine.memory import MemoryFile
 from etcdwire.data_classes import frozen
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from etcdwire.own_services.standby import (
@@ -114,6 +115,12 @@ def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
         revision=max((status.revision for status in answers), default=0),
         **_describe_standby(list(present.values())),
     )
+
+
+def note_quorum(memory: MemoryFile, view: ClusterView, now_s: int) -> None:
+    """Remember since when the quorum has been missing."""
+    if view.has_quorum == bool(memory.load().no_quorum_since_s):
+        memory.note(no_quorum_since_s=0 if view.has_quorum else now_s)
 
 
 def _ask_member(connect: Connect, url: str) -> _Said:

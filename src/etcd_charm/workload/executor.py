@@ -269,6 +269,7 @@ class LocalWorkload(Workload):
         return EngineFacts(
             is_running=is_running,
             is_ready=is_ready,
+            no_quorum_since_s=memory.no_quorum_since_s,
             start_progress=self._service.read_start_progress() if is_running else "",
             is_locked=is_ready and self._admin.is_locked(memory.serving_url),
             is_paused=memory.paused,
@@ -311,6 +312,7 @@ class LocalWorkload(Workload):
         view = self._admin.look(own_url, (*moves.list_more(own_url, wanted), *peer_urls, *doors))
         if view is not None:
             moves.note_places(self._memory, view, wanted)
+            cluster_view.note_quorum(self._memory, view, int(time.time()))
         return view
 
     def execute(self, step: Step, view: ClusterView | None) -> None:

@@ -131,4 +131,5 @@ def describe_start(memory: Memory, wanted: Wanted) -> Mapping[str, Any]:
         "serving_binds": (addresses.client_bind, addresses.peer_bind),
         "serving_addresses": (addresses.client, addresses.peer, addresses.applications),
         "former_addresses": memory.serving_addresses,
+        "no_quorum_since_s": 0,
     }

@@ -33,6 +33,7 @@ class Member:
     """Where it listens; empty while nobody cares, which stands for its announced address."""
     is_cut_off: bool = False
     """Clients reach it, and other members do not."""
+    election_ms: int = 1000
 
     @property
     def client_url(self) -> str:
@@ -60,6 +61,8 @@ class Cluster:
     replaced: set[int] = field(default_factory=set)
     """Writes that an operator gave up by restoring an older snapshot."""
     first_revision: int = 5
+    sync_ms: int = 0
+    """How long the disks take. A member whose election timeout is no longer gives up each election."""
 
     @property
     def revision(self) -> int:
@@ -67,7 +70,7 @@ class Cluster:
 
     def has_quorum(self) -> bool:
         voters = [m for m in self.members.values() if not m.is_learner]
-        found = sum(m.is_found for m in voters)
+        found = sum(m.is_found and m.election_ms > self.sync_ms for m in voters)
         return found > len(voters) // 2 or (len(voters) == 1 and voters[0].is_running)
 
     def accepts_writes(self) -> bool:

@@ -456,6 +456,23 @@ def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
         judge(model)
 
 
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+def test_a_longer_timeout_reaches_members_that_cannot_elect(seed: int, tmp_path: Path) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=2 + seed % 2) as model:
+        cluster = model.staying[0].cluster
+        assert cluster is not None
+        cluster.sync_ms = 2000
+        for agent in model.agents.values():
+            agent.due.append("update_status")
+        for _ in range(model.rng.choice([0, 40])):
+            model.step()
+        model.configure("network-profile", "wan")
+        step_until(model, cluster.accepts_writes)
+        step_until(model, lambda: all(m.election_ms == 5000 for m in cluster.members.values()))
+        settle(model)
+        judge(model)
+
+
 @pytest.mark.parametrize("trouble", ["no timer fired", "removed"])
 def test_a_unit_that_stays_has_the_snapshot_of_the_day(tmp_path: Path, trouble: str) -> None:
     with begin_story(3, tmp_path, WholeModel, units=3) as model:

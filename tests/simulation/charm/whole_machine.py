@@ -65,6 +65,7 @@ class WholeMachine(FakeEngine):
         """Whether the disk takes no files."""
         self.lacks_storage = False
         """Whether the file system of the data is not mounted."""
+        self.no_quorum_since_s = 0
         self.restore_problem = ""
         self.ordered_s = 0
         """When the last restore was asked for."""
@@ -92,6 +93,7 @@ class WholeMachine(FakeEngine):
         if self.lacks_storage and found.data is not DataState.NEW:
             found = replace(found, data=DataState.UNMOUNTED)
         disk = Disk(1 << 30, 0) if self.is_full else found.disk
+        found = replace(found, no_quorum_since_s=self.no_quorum_since_s)
         return replace(found, restore_problem=self.restore_problem, disk=disk)
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
@@ -102,6 +104,8 @@ class WholeMachine(FakeEngine):
         for door in doors:
             if door.is_running and door.cluster is not None and door.cluster.lets_in():
                 view = door.cluster.view()
+                since_s = self.no_quorum_since_s or self.model.now_s
+                self.no_quorum_since_s = 0 if view.has_quorum else since_s
                 if view.has_quorum:
                     names = {member.name for member in view.members}
                     present = (unit.name for unit in self.model.present)
@@ -116,6 +120,7 @@ class WholeMachine(FakeEngine):
                 self.model.keep_users(self.actor, access)
             case RestartMember():
                 self.model.check_spared(self.actor, is_leaving=False)
+                self._take_timeout()
             case GiveUpRestore(restore_id, reason) if not self.actor.has_swapped:
                 self._give_up(restore_id, reason)
                 return
@@ -128,6 +133,12 @@ class WholeMachine(FakeEngine):
                     self.model.carry_out(self.actor, step)
                 return
         self.model.carry_out(self.actor, step)
+
+    def _take_timeout(self) -> None:
+        self.no_quorum_since_s = 0
+        cluster = self.actor.cluster
+        if cluster is not None and (member := cluster.members.get(self.actor.member_id)):
+            member.election_ms = self.prepared[-1].settings.election_ms
 
     def _archive_present(self) -> None:
         """Fail as the machine does where the archive of the former data cannot be written."""

@@ -290,6 +290,27 @@ def test_a_member_that_cannot_serve_without_a_quorum_needs_no_turn(is_ready, has
     assert plan.steps == ((RestartMember("c2"),) if is_stuck else ())
 
 
+@pytest.mark.parametrize(
+    ("since_s", "leader", "others", "restarts"),
+    [
+        (940, 0, {}, True),
+        (940, 0, {"is_reachable": False, "is_slow": True}, True),
+        (941, 0, {}, False),
+        (0, 0, {}, False),
+        (940, 100, {}, False),
+        (940, 0, {"is_reachable": False}, False),
+    ],
+)
+def test_members_that_cannot_elect_need_no_turn(since_s, leader, others, restarts):
+    engine = EngineFacts(
+        is_running=True, no_quorum_since_s=since_s, data=DataState.OURS, started_with="c1"
+    )
+    members = (member(0), member(1, **others), member(2, is_reachable=False))
+    seen = view(*members, has_quorum=False, leader_id=MemberId(leader))
+    plan = decide(facts(1, 2, engine=engine, wanted="c2", view=seen, now_s=1000))
+    assert plan.steps == ((RestartMember("c2"),) if restarts else ())
+
+
 @pytest.mark.parametrize("scheme", ["https", "http"])
 def test_a_member_in_plain_http_that_has_auth_on_restarts_with_tls_or_asks_for_it(scheme):
     """It does not even list the members."""

@@ -21,7 +21,7 @@ from etcd_charm.cluster.steps import (
     StopForRebuild,
     SwapRestored,
 )
-from etcd_charm.workload import executor
+from etcd_charm.workload import cluster_view, executor
 from etcd_charm.workload.backups import restoring, v2_keys
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
@@ -496,3 +496,16 @@ def test_a_member_restarts_if_it_follows_an_option_that_was_taken_back(
     assert [is_restart_due(first), is_restart_due(first)] == [is_due, is_due]
     workload.execute(RestartMember("c1"), None)
     assert not is_restart_due(first)
+
+
+def test_the_machine_remembers_since_when_there_is_no_quorum(machine):
+    machine.fill()
+
+    def note(now_s: int, *, has_quorum: bool = False) -> int:
+        seen = view(member(0), has_quorum=has_quorum)
+        cluster_view.note_quorum(MemoryFile(machine.paths.memory), seen, now_s)
+        return MemoryFile(machine.paths.memory).load().no_quorum_since_s
+
+    assert [note(10), note(20), note(30, has_quorum=True), note(40)] == [10, 10, 0, 40]
+    machine.workload.execute(RestartMember("c1"), None)
+    assert note(50) == 50

@@ -9,7 +9,8 @@ older than the wish (the simulation found both). A turn is also over when its ho
 No turn is needed for a restart that interrupts nobody.
 """
 
-from etcd_charm.cluster.facts import Facts, MemberView, Turn, name_member, number_of
+from etcd_charm.cluster.ages import has_passed
+from etcd_charm.cluster.facts import NO_MEMBER, Facts, MemberView, Turn, name_member, number_of
 from etcd_charm.cluster.interfaces.access import UNKNOWN, is_about_to_follow
 from etcd_charm.cluster.steps import RestartMember, Step, Waiting, WokenBy
 from etcdwire.data_classes import frozen
@@ -18,6 +19,8 @@ UNHEALTHY_RETRY_S = 10
 """Another member may be in the middle of its own restart."""
 TURN_COMMIT_S = 1
 """A turn that the leader grants itself is committed at the end of the hook."""
+ELECTION_S = 60
+"""Members that run and have elected nobody in this time will not without a change."""
 
 
 @frozen
@@ -39,7 +42,7 @@ def decide_restart(facts: Facts) -> RestartDecision:
         waiting = Waiting("letting in no limited users before it follows", who, TURN_COMMIT_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
     is_learner = facts.member is not None and facts.member.is_learner
-    if is_alone(facts) or is_learner or _awaits_quorum(facts):
+    if is_alone(facts) or is_learner or _awaits_quorum(facts) or _cannot_elect(facts):
         # No other unit's databag brings back a lone member, which may have to announce a new
         # address or to change users after its restart.
         waiting = Waiting("restarted with new settings", WokenBy.TIMER, TURN_COMMIT_S)
@@ -104,6 +107,22 @@ def _awaits_quorum(facts: Facts) -> bool:
     """
     has_quorum = facts.view is not None and facts.view.has_quorum
     return (not facts.engine.is_ready or facts.engine.is_locked) and not has_quorum
+
+
+def _cannot_elect(facts: Facts) -> bool:
+    """Whether a majority runs, and has had no leader for long.
+
+    The change may be the remedy: a longer `election_timeout` beside slow disks, or another engine. The
+    others would never be healthy before it. Without a majority a restart gains nothing, and ends the
+    reads that this member still serves.
+    """
+    view, own, since_s = facts.view, facts.member, facts.engine.no_quorum_since_s
+    if view is None or view.leader_id != NO_MEMBER or own is None or not own.is_reachable:
+        return False
+    # An etcd that has restarted takes connections, and answers only once it has a quorum.
+    running = sum(voter.is_reachable or voter.is_slow for voter in view.voters)
+    is_lasting = bool(since_s) and has_passed(ELECTION_S, since_s, facts.now_s)
+    return is_lasting and running > len(view.voters) // 2
 
 
 def is_alone(facts: Facts) -> bool:

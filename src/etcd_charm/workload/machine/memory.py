@@ -84,6 +84,8 @@ class Memory:
     doors: tuple[str, ...] = ()
     """Client URLs of the members when they last answered with a quorum: Juju may have dropped the
     relation to the only unit that still knows."""
+    no_quorum_since_s: int = 0
+    """See `EngineFacts`."""
     renews: bool = False
     """An operator wants this unit's certificates issued again."""
     issued: str = ""
