@@ -121,7 +121,8 @@ def describe(facts: Facts, plan: Plan) -> Report:
         report = _describe_health(facts, view)  # also on the data of a unit that is gone
         if facts.engine.rebuild_state is RebuildState.FAILED and report.level is Level.BLOCKED:
             return Report(Level.BLOCKED, f"{report.message}, {REBUILD_FAILED}")
-        return report
+        own = facts.engine.start_progress if facts.member and not facts.member.is_reachable else ""
+        return Report(report.level, f"{report.message}; {own}") if own else report
     if view is None or facts.member is None or not facts.engine.is_running:
         reason = plan.waiting.reason if plan.waiting else "not a member yet"
         return Report(Level.WAITING, reason)

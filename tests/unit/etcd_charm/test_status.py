@@ -339,3 +339,11 @@ def test_the_last_message_of_a_program_is_whole(printed, shown):
     with pytest.raises(host.ProgramFailed) as failure:
         host.run_program(["sh", "-c", 'printf %s "$1" >&2; exit 3', "sh", printed])
     assert str(failure.value) == f"sh ended with 3: {shown}"
+
+
+def test_a_member_that_does_not_start_says_why_beside_a_lost_quorum():
+    why = "raftkvd does not start: unknown option"
+    engine = EngineFacts(is_running=True, is_ready=False, start_progress=why, data=DataState.OURS)
+    silent = (member(0, is_reachable=False), member(1, is_reachable=False))
+    known = facts(1, 2, engine=engine, view=view(*silent, member(2), has_quorum=False))
+    assert describe(known, decide(known)).message.endswith(f"no quorum; {why}")
