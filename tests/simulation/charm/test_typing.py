@@ -434,6 +434,26 @@ def test_no_member_moves_behind_a_firewall(seed: int, tmp_path: Path) -> None:
         judge(model)
 
 
+@pytest.mark.parametrize("units", [2, 3])
+def test_the_last_member_moves_behind_a_firewall_only_once_it_is_alone(
+    tmp_path: Path, units: int
+) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=units) as model:
+        last, *others = model.agents.values()
+        cluster = last.actor.cluster
+        assert cluster is not None
+        model.configure("management_port", CLOSED_PORT)
+        for _ in range(40):
+            model.step()
+        for agent in others:
+            model.remove_unit(agent.actor.name)
+        model.run_hook(last, "update_status")
+        assert all(member.is_found for member in cluster.members.values()), describe(model)
+        step_until(model, lambda: not cluster.members[last.actor.member_id].is_found)
+        correct_all(model)
+        judge(model)
+
+
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
 def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
     seed: int, tmp_path: Path

@@ -7,7 +7,7 @@ first member that moves shows nothing of it either.
 Each unit therefore tries where the others are about to move to, and shows what it has reached.
 """
 
-from etcd_charm.cluster.facts import Facts, name_member
+from etcd_charm.cluster.facts import Facts, MemberView, host_of, name_member
 
 
 def list_moves(facts: Facts) -> frozenset[str]:
@@ -38,4 +38,18 @@ def is_unreached(facts: Facts) -> bool:
         for peer in facts.peers
         if peer.unit in facts.units_alive and name_member(peer.unit) in present
     ]
-    return bool(others) and not any(facts.peer_url in peer.reached for peer in others)
+    if not others:
+        return _awaits_leavers(facts, own)
+    return not any(facts.peer_url in peer.reached for peer in others)
+
+
+def _awaits_leavers(facts: Facts, own: MemberView) -> bool:
+    """Whether only units that leave could try the new port. They try nothing, and still vote.
+
+    A learner, or a member whose former address may be lost, moves all the same: they may wait for it.
+    """
+    if facts.view is None or own.is_learner:
+        return False
+    leaving = set(map(name_member, facts.units_known - facts.units_alive - {facts.unit}))
+    is_same_host = host_of(facts.peer_url) in map(host_of, own.peer_urls)
+    return is_same_host and any(voter.name in leaving for voter in facts.view.voters)
