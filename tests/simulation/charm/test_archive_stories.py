@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history
 from etcd_charm.workload.admin import Admin
@@ -52,6 +53,9 @@ class Story:
         self.has_changed_key = False
         self.branch = ""
         self.histories = {self.history: self.rows}
+        self.had: dict[int, list[Row]] = {}
+        """What the cluster had when a second began."""
+        self.is_clock_right = seed % 2 == 0
         self.snapshots: dict[str, list[Row]] = {}
         self.homes = homes
         self.away: list[tuple[Path, ArchiveStore]] = []
@@ -81,7 +85,7 @@ class Story:
         """The rows after the first so many."""
         builder = SegmentBuilder(1, make_link(self.rows, count + 1))
         for row in self.rows[count:]:
-            builder.add([row], self.seconds[row])
+            builder.add([row], self.second, is_late=self.seconds[row] < self.second)
         return name_segment(builder.first, builder.last), builder.finish({})
 
     def take_snapshot(self) -> None:
@@ -98,7 +102,8 @@ class Story:
         count = self.rng.choice((len(self.rows), self.rng.randrange(len(self.rows) + 1)))
         self.rows = self.rows[:count]
         shared = self.rng.choice((0, count + 1, count + 1, self.rng.randrange(count + 2)))
-        self.branch = make_branch(self.branch, self.second - self.rng.choice((0, 99)), shared)
+        behind_s = 0 if self.is_clock_right else self.rng.choice((0, 99))
+        self.branch = make_branch(self.branch, self.second - behind_s, shared)
         self.histories[self.history] = self.rows
         assert self.archive.begin(self.history)
         end = find_end(self.archive.list_segments(self.history))
@@ -113,8 +118,12 @@ class Story:
         name, data = self.make_segment()
         (folder / name).write_bytes(data)
         self.away.append((home, self.archive))
-        self.second += 1
+        self.tick()
         self.rebuild()
+
+    def tick(self) -> None:
+        self.second += 1
+        self.had[self.second] = list(self.rows)
 
     def come_back(self) -> None:
         while self.away:
@@ -140,10 +149,24 @@ class Story:
         if found.base.history == found.history:
             assert found.last_revision - 1 == len(whole)
         assert bool(found.ended_s) == (found.history != self.history)
+        is_dated = found.base.history == found.history == name_history(1)
         if own and found.chain[0].first <= found.base.revision and not self.has_changed_key:
             made = self.seconds[own[-1]]
-            assert self.archive.has_changes_of(found, made)
+            assert self.archive.has_changes_of(found, made) or not is_dated
             assert not self.archive.has_changes_of(found, made + 1)
+
+    def check_time(self, second: int, folder: Path) -> None:
+        """A restore gives what the cluster had, or refuses."""
+        for number, found in enumerate(self.archive.list_restorable(second=second)):
+            if found.base.made_at < format_time(second) and self.archive.has_key(found):
+                changes = folder / str(number)
+                changes.mkdir(parents=True)
+                with suppress(ArchiveError, NeedsOperator):
+                    self.archive.fetch(found, changes, second=second)
+                    revision = found.base.revision
+                    if not found.base.is_state_at(second, changes):
+                        revision = History(changes, revision).find_revision(second)
+                    assert self.histories[found.history][: revision - 1] == self.had[second]
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -153,8 +176,10 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
     steps += (story.lose_leader, story.come_back)
     for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1), k=STEPS):
-        story.second += 1
+        story.tick()
         step()
+    for second in story.had if story.is_clock_right else ():
+        story.check_time(second, tmp_path / f"at {second}")
     story.come_back()
     for number, found in enumerate(story.archive.list_restorable()):
         if story.archive.has_key(found):

@@ -338,6 +338,17 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
     assert b.engine.replayed[0] == [name_segment(*span) for span in spans]
 
 
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_later_history_does_not_answer_for_a_time_before_it(bench, store, is_named):
+    """The bucket ends where the survivor was. Whether more was written until the rebuild is unknown."""
+    b, state = related(bench)
+    rebuild(store, 30, (31, 70))
+    b.engine.store = place_in(state, store)
+    words = {"id": min(b.engine.store.places)} if is_named else {}
+    act(b, state, "restore", time=format_time(NOON + 50), **words)
+    assert b.engine.replayed[0][-1] == name_segment(21, 30), "the replay says where that ends"
+
+
 def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild(bench, store):
     b, state = related(bench)
     b.engine.store = place_in(state, store)

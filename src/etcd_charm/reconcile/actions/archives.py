@@ -68,7 +68,7 @@ class Past:
             )
         is_own = find_folder(snapshot_id) in ("", choose_folder(self._charm))
         branch = read_branch(self._charm) if is_own else ""
-        found = archive.list_restorable(self._kept, snapshot_id, branch)
+        found = archive.list_restorable(self._kept, snapshot_id, branch, second)
         chosen = _choose(archive, found, snapshot_id, second, revision)
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
@@ -120,22 +120,17 @@ def _choose(
 ) -> "Restorable":
     """Return the newest snapshot before the point, or the one that the operator names.
 
-    A time is in the history that the cluster had then. A revision is in the present one; with a
-    snapshot's id, in the first one that leads from there to it.
+    For a time, ``found`` has only the history that the cluster had then. A revision is in the present
+    one; with a snapshot's id, in the first one that leads from there to it.
     """
     if snapshot_id:
         named = [one for one in found if one.base.snapshot_id == snapshot_id]
-        fitting = [
-            one
-            for one in named
-            if (revision <= one.last_revision if revision else one.has_lasted_until(second))
-        ]
+        fitting = [one for one in named if revision <= one.last_revision]
         found = (fitting or named[-1:])[:1]  # a restore says where that one ends
     elif revision:
         found = [one for one in found if one.base.last_revision <= revision and not one.ended_s]
     else:
-        earlier = (one for one in found if one.base.made_at <= format_time(second))
-        found = [one for one in earlier if one.has_lasted_until(second)]
+        found = [one for one in found if one.base.made_at <= format_time(second)]
     for one in found:
         if not (second and archive.has_changes_of(one, second)):
             return one

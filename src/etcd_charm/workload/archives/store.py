@@ -104,9 +104,14 @@ class Restorable:
         """The end."""
         return self.chain[-1].last if self.chain else self.base.revision
 
-    def has_lasted_until(self, second: int) -> bool:
-        """Whether the cluster had not left the history when a second began."""
-        return not self.ended_s or second <= self.ended_s
+    def was_present_at(self, second: int) -> bool:
+        """Whether the cluster had this history when a second began.
+
+        A later one does not show what was lost before it began: it has no change for that time.
+        """
+        own = parse_history(self.history)
+        has_begun = self.history == self.base.history or (own is not None and own.begun_s < second)
+        return has_begun and (not self.ended_s or second <= self.ended_s)
 
 
 def _gather_segments(history: str, folders: Folders) -> dict[Span, str]:
@@ -266,10 +271,14 @@ class ArchiveStore:
         return False
 
     def list_restorable(
-        self, kept: int = 0, snapshot_id: str = "", branch: str = ""
+        self, kept: int = 0, snapshot_id: str = "", branch: str = "", second: int = 0
     ) -> list[Restorable]:
-        """The same, where changes follow the snapshot that the next history does not have as well."""
+        """The same, where changes follow the snapshot that the next history does not have as well.
+
+        With a second, only histories that the cluster had then.
+        """
         found = self.list_continued(kept, snapshot_id, branch)
+        found = [one for one in found if not second or one.was_present_at(second)]
         return [
             one
             for one, later in zip_longest(found, found[1:])
