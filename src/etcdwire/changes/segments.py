@@ -20,7 +20,9 @@ import hashlib
 import re
 import struct
 import zlib
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from etcdwire import limits
@@ -194,6 +196,21 @@ class SegmentBuilder:
         for part in parts:
             digest.update(part)
         return b"".join((*parts, digest.digest()))
+
+
+def cut_segment(segment: Segment, last: int) -> bytes:
+    """The bytes of a segment that ends at an earlier one of its revisions.
+
+    Raises:
+        SegmentError: its rows are not what its header says.
+    """
+    builder = SegmentBuilder(segment.header.cluster_id, segment.link)
+    for revision, rows in groupby(segment.rows(), revision_of):
+        if revision > last:
+            break
+        moment = segment.moments[bisect_left(segment.moments, revision, key=lambda one: one[1])]
+        builder.add(list(rows), moment.second, is_late=moment.is_late)
+    return builder.finish(segment.leases)
 
 
 def make_link(rows: Iterable[Row], revision: int) -> bytes:

@@ -20,7 +20,13 @@ from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
-from etcdwire.changes.segments import SegmentBuilder, make_link, name_segment
+from etcdwire.changes.segments import (
+    SegmentBuilder,
+    SegmentError,
+    make_link,
+    name_segment,
+    parse_name,
+)
 from etcdwire.hot import encode_key_value
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_end
@@ -129,6 +135,28 @@ class Story:
         while self.away:
             make_archiver(*self.away.pop()).run()
 
+    def join(self) -> None:
+        """Archivers replace segments by one: also those that have not heard of a rebuild."""
+        for history in self.histories:
+            self.join_last(history)
+
+    def join_last(self, history: str) -> None:
+        names = sorted(self.store.list_names(f"app/changes/{history}"))
+        names = [name for name in names if parse_name(name)][-self.rng.randrange(2, 9) :]
+        if len(names) < 2:
+            return
+        before = self.archive.list_continued()
+        self.homes.mkdir(exist_ok=True)
+        for name in names:
+            (self.homes / name).write_bytes(self.store.objects[f"app/changes/{history}/{name}"])
+        with suppress(SegmentError):  # there is a gap between them
+            ArchiveStore(self.store, "app").put_joined(
+                history, (self.homes / name for name in names)
+            )
+            self.store.remove(f"app/changes/{history}/{name}" for name in names)
+        after = self.archive.list_continued()
+        assert [one.last_revision for one in after] == [one.last_revision for one in before]
+
     def change_key(self) -> None:
         self.has_changed_key = True
         self.key = self.rng.choice(("", f"the phrase of {self.second}"))
@@ -174,13 +202,14 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
-    steps += (story.lose_leader, story.come_back)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1), k=STEPS):
+    steps += (story.lose_leader, story.come_back, story.join)
+    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1), k=STEPS):
         story.tick()
         step()
     for second in story.had if story.is_clock_right else ():
         story.check_time(second, tmp_path / f"at {second}")
     story.come_back()
+    story.join()
     for number, found in enumerate(story.archive.list_restorable()):
         if story.archive.has_key(found):
             story.check(found, tmp_path / str(number))

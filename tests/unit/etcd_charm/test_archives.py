@@ -228,13 +228,27 @@ def rebuild(store: FakeStore, shared: int, *spans: tuple[int, int]) -> str:
     return history
 
 
+def test_a_branch_keeps_its_changes_when_a_former_leader_joins_them_with_lost_ones(
+    store, tmp_path
+):
+    archive, history = ArchiveStore(store, "app"), rebuild(store, 20, (21, 25))
+    store.remove([f"app/changes/1/{name}" for name in store.list_names("app/changes/1")])
+    archive.put("1", name_segment(1, 30), make_segment(1, 30))
+    found = archive.list_restorable()[-1]
+    assert (found.history, found.base.revision, found.last_revision) == (history, 5, 25)
+    archive.fetch(found, tmp_path)
+    assert (tmp_path / name_segment(1, 20)).read_bytes() == make_segment(1, 20)
+    assert list_spans(tmp_path) == [Span(1, 20), Span(21, 25)]
+    assert [revision_of(row) for row in archive.read_newest(history, 20)] == [20]
+
+
 def test_a_former_history_goes_with_its_snapshots(store):
     archive, history = ArchiveStore(store, "app"), rebuild(store, 15, (11, 26), (27, 80))
     assert not archive.begin("1")
     name = "app/etcd-snapshot-4.tar.gz"
     store.objects[name], store.places[name] = b"", f"{history}/30/30"
     archive.drop_outdated(history, 4)
-    assert set(archive.list_segments(history)) == {Span(1, 10), Span(11, 26), Span(27, 80)}
+    assert set(archive.list_segments(history)) == {(1, 10), (11, 15), (11, 26), (27, 80)}
     archive.drop_outdated(history, 3)
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
     archive.drop_outdated(history, 2)
@@ -354,7 +368,7 @@ def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild
     b.engine.store = place_in(state, store)
     state.get_relations("cluster")[0].local_app_data["branch"] = make_branch("", NOON + 60, 15)
     act(b, state, "restore", revision=25)
-    assert b.engine.replayed[0] == [name_segment(1, 10)], "the replay says where that ends"
+    assert b.engine.replayed[0] == [name_segment(1, 10), name_segment(11, 15)], "it ends there"
 
 
 def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):

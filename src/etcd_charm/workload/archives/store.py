@@ -25,11 +25,11 @@ from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcdwire.changes.rows import Row, revision_of
 from etcdwire.changes.segments import (
-    HEADER_BYTES,
     Header,
     SegmentBuilder,
     SegmentError,
     Span,
+    cut_segment,
     decode_header,
     decode_segment,
     join_leases,
@@ -115,12 +115,15 @@ class Restorable:
 
 
 def _gather_segments(history: str, folders: Folders) -> dict[Span, str]:
-    """Return the segments of a history, and those of earlier ones that have only shared revisions."""
+    """Return the segments of a history, and those of earlier ones as far as they are shared.
+
+    One that goes on beyond that counts with its first part: it may replace the others at any time.
+    """
     shared = {
-        span: name
+        Span(span.first, min(span.last, revision)): name
         for earlier, revision in list_shared(history, folders).items()
-        for span, name in folders.get(earlier, {}).items()
-        if span.last <= revision
+        for span, name in sorted(folders.get(earlier, {}).items(), reverse=True)
+        if span.first <= revision
     }
     return folders.get(history, {}) | shared
 
@@ -322,7 +325,7 @@ class ArchiveStore:
         """
         name = found.segments[found.chain[-1]]
         ((_, data),) = self._objects.read_all((name,))
-        return _decode(name, self._open(name, data))
+        return self._open_until(name, data, found.last_revision)[0]
 
     def fetch(
         self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
@@ -339,22 +342,32 @@ class ArchiveStore:
             segments = self.list_segments(found.history)
             chain = find_chain(segments, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
+            lasts = {segments[span]: span.last for span in chain}
             try:
                 is_spare = bool(names) and not reached and chain[0].last == found.base.revision
                 if is_spare and not self._has_key(names[0]):
                     del names[0]  # the snapshot has its changes, and a newer key
                 for name, data in self._objects.read_all(names):
-                    opened = self._open(name, data)
-                    header = _decode(name, opened)
-                    (target / Path(name).name.removesuffix(ENCRYPTED)).write_bytes(opened)
+                    header, opened = self._open_until(name, data, lasts[name])
+                    (target / name_segment(header.first, header.last)).write_bytes(opened)
                     if 0 < revision <= header.last or 0 < second <= header.last_second:
                         return
                     reached = header.last
             except NeedsOperator:
-                if self.list_segments(found.history).keys() >= set(chain):
+                if lasts.keys() <= set(self.list_segments(found.history).values()):
                     raise
             else:
                 return
+
+    def _open_until(self, name: str, data: bytes, last: int) -> tuple[Header, bytes]:
+        """Return a segment without the revisions after one: they are of another history."""
+        opened = self._open(name, data)
+        try:
+            if decode_header(opened).last > last:
+                opened = cut_segment(decode_segment(opened), last)
+            return decode_header(opened), opened
+        except SegmentError as error:
+            raise NeedsOperator(f"{name} {error}") from error
 
     def _open(self, name: str, data: bytes) -> bytes:
         if not name.endswith(ENCRYPTED):
@@ -389,23 +402,16 @@ class ArchiveStore:
         names = [name for span, name in segments.items() if span.last == revision]
         for name, data in self._objects.read_all(names):
             with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
-                return decode_segment(self._open(name, data)).read_last()
+                return _read_changes(self._open(name, data), Span(revision, revision))
         return []
 
 
 def _is_within(one: Restorable, later: Restorable) -> bool:
     """Whether a later history continues the same snapshot with the same objects, and maybe more."""
-    shared = set(later.segments.values())
-    return one.base == later.base and all(one.segments[span] in shared for span in one.chain)
+    shared = later.segments
+    return one.base == later.base and all(one.segments[s] == shared.get(s) for s in one.chain)
 
 
 def _read_changes(data: bytes, span: Span) -> list[Row]:
     rows = decode_segment(data).rows()
     return [row for row in rows if span.first <= revision_of(row) <= span.last]
-
-
-def _decode(name: str, data: bytes) -> Header:
-    try:
-        return decode_header(data[:HEADER_BYTES])
-    except SegmentError as error:
-        raise NeedsOperator(f"{name} {error}") from error
