@@ -156,6 +156,8 @@ class Archiver:
                 pause_s = min(pause_s * 2, PAUSE_MAX_S)
                 continue
             pause_s = PAUSE_S
+            if not self._has_ended and (self._following is not None or not self._order.collects):
+                self._tell(NO_ROOM.format(self._home) if self._lacks_room else "")
             if not self._order.collects:
                 return
             self._has_news.wait(PAUSE_S if self._report.problem else PAUSE_MAX_S)
@@ -177,11 +179,7 @@ class Archiver:
                 self._sent.add(folder / name)
             if not self._is_over.is_set():
                 self._join(folder)
-        if self._has_ended:
-            return
-        if self._following is not None or not self._order.collects:
-            self._tell(NO_ROOM.format(self._home) if self._lacks_room else "")
-        if kept_s and self._order.collects and not self._is_over.is_set():
+        if kept_s and self._order.collects and not (self._has_ended or self._is_over.is_set()):
             self._show(kept_s)
 
     def _has_other_changes(self, folder: Path, waiting: list[Span]) -> bool:
@@ -252,7 +250,9 @@ class Archiver:
                 shutil.rmtree(folder)
         self._store.drop_outdated(history, self._order.kept)
         continued = [
-            one for one in self._list_continued(history) if one.last_revision >= first - 1
+            one
+            for one in self._list_continued(history)
+            if one.last_revision >= max(first - 1, find_end(one.segments))
         ]
         has_one = bool(continued) and self._store.has_key(continued[0])
         self._change_report(lacks_snapshot=not has_one)

@@ -198,6 +198,41 @@ def test_a_compaction_that_was_faster_asks_for_a_snapshot(
     assert unit.archive.list_restorable()[0].last_revision == kept
 
 
+def test_a_segment_that_went_from_the_bucket_asks_for_a_snapshot(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver, "CARE_S", 0.0)
+    monkeypatch.setattr(archiver, "JOINED", 64)
+    store = FakeStore()
+    unit = Unit(cluster, tmp_path, store)
+    with cluster.client() as client:
+        cluster_id, revision = read_cluster_id(client), client.put("k", "0")
+        store.objects["app/a.tar.gz"] = b""
+        store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+        with unit.run():
+            for _ in range(2):
+                last = client.put("k", "1")
+                wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
+            segments = unit.archive.list_segments(name_history(cluster_id))
+            store.remove(name for span, name in segments.items() if span.last == last - 1)
+            client.put("k", "2")
+            wait_for(lambda: read_report(tmp_path).lacks_snapshot, 10, "the gap is reported")
+
+
+def test_a_problem_with_outdated_changes_stays_reported(cluster: Cluster, tmp_path: Path) -> None:
+    """The status waits for two minutes without a break. Meanwhile nobody looks for a snapshot."""
+    said: list[str] = []
+
+    class LockedStore(FakeStore):
+        def remove(self, names: Iterable[str]) -> None:
+            said.append(read_report(tmp_path).problem)
+            raise NeedsOperator("access is denied")
+
+    with Unit(cluster, tmp_path, LockedStore()).run():
+        wait_for(lambda: len(said) > 2, 10, "it has tried again")
+    assert said[1:3] == ["access is denied"] * 2
+
+
 def test_a_problem_ends_with_the_order_that_had_it(cluster: Cluster, tmp_path: Path) -> None:
     store = FakeStore()
     unit = Unit(cluster, tmp_path, store)
