@@ -313,6 +313,21 @@ def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(ben
     assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
 
 
+def test_a_revision_from_before_a_restore_of_etcd_is_not_taken_for_the_present_one(bench, store):
+    """With allow-revision-rollback, both clusters have it."""
+    b, state = related(bench)
+    state, bag = replace(state, config={"engine": "etcd"}), state.get_relations("cluster")[0]
+    bag.local_app_data["claim"] = bag.local_app_data["claim"].replace("raftkv", "etcd")
+    b.engine.store = place_in(state, store)
+    with pytest.raises(testing.ActionFailed, match="see the result restorable"):
+        act(b, state, "restore", revision=12)
+    listed = act(b, state, "list-snapshots")["restorable"]
+    act(b, state, "verify-snapshot", revision=12, id=listed.partition("needs id=")[2])
+    assert b.engine.replayed[1] == ["--to-revision=12"]
+    bag.local_app_data["cluster-id"] = "1"
+    assert "needs id=" not in act(b, state, "list-snapshots")["restorable"]
+
+
 def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(bench, store):
     b, state = related(bench)
     set_aside(store)

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 import ops
 
 from etcd_charm.cluster.interfaces.buckets import find_folder
+from etcd_charm.cluster.interfaces.histories import parse_history
 from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
-from etcd_charm.reconcile.relations.branches import read_branch
+from etcd_charm.reconcile.relations.branches import read_branch, read_reusing_cluster
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import Workload
 from kvclient.archive.times import format_time, parse_time
@@ -49,8 +50,28 @@ class Past:
         found: dict[tuple[str, int], list[Restorable]] = {}
         for one in archive.list_restorable(self._kept, branch=read_branch(self._charm)):
             found.setdefault((one.history, one.last_revision), []).insert(0, one)
-        lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
+        lines = [self._describe(archive, oldest_first) for oldest_first in found.values()]
         return {"restorable": "\n".join(lines)} if lines else {}
+
+    def _describe(self, archive: "ArchiveStore", found: "list[Restorable]") -> str:
+        """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
+        one = next((one for one in found if archive.has_key(one)), None)
+        if one is None:
+            return f"not with this snapshot-key: from {found[0].base.made_at} on"
+        end, reuse = archive.read_end(one), self._find_reuse(one)
+        how = f", from before a {reuse}: revision= needs id={one.base.snapshot_id}"
+        return (
+            f"{one.base.made_at} (revision {one.base.last_revision}) to "
+            f"{format_time(end.last_second)} (revision {end.last})"
+            f"{how if reuse else ''}"
+        )
+
+    def _find_reuse(self, one: "Restorable") -> str:
+        """Return after what a history's revisions may have been used again; empty if after nothing."""
+        if one.ended_s:
+            return "rebuild"
+        own, present = parse_history(one.history), read_reusing_cluster(self._charm)
+        return "restore" if own and present not in (None, own.cluster) else ""
 
     @contextmanager
     def find_source(self, event: ops.ActionEvent) -> Iterator[Path]:
@@ -69,6 +90,8 @@ class Past:
         is_own = find_folder(snapshot_id) in ("", choose_folder(self._charm))
         branch = read_branch(self._charm) if is_own else ""
         found = archive.list_restorable(self._kept, snapshot_id, branch, second)
+        if revision and not snapshot_id:
+            found = [one for one in found if not self._find_reuse(one)]
         chosen = _choose(archive, found, snapshot_id, second, revision)
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
@@ -84,20 +107,6 @@ class Past:
                 revision = chosen.base.revision
             until = f"--to-revision={revision}" if revision else f"--to-time={format_time(second)}"
             yield self._workload.replay_changes(source, changes, [until])
-
-
-def _describe(archive: "ArchiveStore", found: "list[Restorable]") -> str:
-    """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
-    one = next((one for one in found if archive.has_key(one)), None)
-    if one is None:
-        return f"not with this snapshot-key: from {found[0].base.made_at} on"
-    end = archive.read_end(one)
-    how = f", from before a rebuild: revision= needs id={one.base.snapshot_id}"
-    return (
-        f"{one.base.made_at} (revision {one.base.last_revision}) to "
-        f"{format_time(end.last_second)} (revision {end.last})"
-        f"{how if one.ended_s else ''}"
-    )
 
 
 def _read_point(event: ops.ActionEvent) -> tuple[int, int]:
@@ -120,15 +129,15 @@ def _choose(
 ) -> "Restorable":
     """Return the newest snapshot before the point, or the one that the operator names.
 
-    For a time, ``found`` has only the history that the cluster had then. A revision is in the present
-    one; with a snapshot's id, in the first one that leads from there to it.
+    ``found`` has the histories that the point may be in. With a snapshot's id, a revision is in the first
+    one that leads from there to it.
     """
     if snapshot_id:
         named = [one for one in found if one.base.snapshot_id == snapshot_id]
         fitting = [one for one in named if revision <= one.last_revision]
         found = (fitting or named[-1:])[:1]  # a restore says where that one ends
     elif revision:
-        found = [one for one in found if one.base.last_revision <= revision and not one.ended_s]
+        found = [one for one in found if one.base.last_revision <= revision]
     else:
         found = [one for one in found if one.base.made_at <= format_time(second)]
     for one in found:

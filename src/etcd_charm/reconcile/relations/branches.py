@@ -16,6 +16,18 @@ def read_branch(charm: ops.CharmBase) -> str:
     return peers.data[charm.app].get(bags.BRANCH, "") if peers else ""
 
 
+def read_reusing_cluster(charm: ops.CharmBase) -> str | None:
+    """Return the present cluster if it may have the revisions of a former one again.
+
+    Not every etcd raises them in a restore.
+    """
+    peers = charm.model.get_relation(PEER_BINDING)
+    if peers is None:
+        return None
+    claim = bags.decode_claim(bag := peers.data[charm.app])
+    return bag.get(bags.CLUSTER_ID, "") if claim and claim.engine == "etcd" else None
+
+
 def show_revision(charm: ops.CharmBase, rebuild_id: str, revision: int) -> None:
     """Say how far this unit's member is before it stops for a rebuild; 0 if it does not tell."""
     peers = charm.model.get_relation(PEER_BINDING)
