@@ -82,7 +82,7 @@ def test_restore_goes_back_to_the_second_before_a_mistake(juju, snapshot, tmp_pa
     keys = Keys(juju, tmp_path)
     for number in range(20):
         keys.put("counted", str(number))
-    last = int(time.time())
+    last = int(time.time()) + 1  # a change counts from when the archiver has noticed it
     wait_for(lambda: int(time.time()) > last, 5, "the next second begins")
     mistake = keys.put("kept", "by mistake")
     wait_for(lambda: reaches(juju, "etcd/0", mistake), 30, "the mistake is in the bucket")
