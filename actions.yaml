@@ -123,7 +123,8 @@ restore:
         an offset such as +01:00 follows.
     revision:
       type: integer
-      description: Restore what was there at this revision.
+      description: |
+        Restore what was there at this revision. With `time`, in the history that the cluster had then.
     target:
       type: string
       default: /home/ubuntu

@@ -351,6 +351,8 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
         ({"time": 25, "id": 1}, [(1, 10), (11, 20), (21, 30)]),
         ({"time": 70}, [(1, 10), (11, 26), (27, 80)]),
         ({"time": 70, "id": 1}, [(1, 10), (11, 26), (27, 80)]),
+        ({"time": 12, "revision": 25}, [(11, 20), (21, 30)]),
+        ({"time": 99, "revision": 25, "id": 1}, [(1, 10), (11, 26)]),
     ],
 )
 def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spans):
@@ -365,6 +367,20 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
     }
     act(b, state, "restore", **{name: words[name] for name in point})
     assert b.engine.replayed[0] == [name_segment(*span) for span in spans]
+
+
+@pytest.mark.parametrize("second", [50, 99])
+def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, store, second):
+    b, state = related(bench)
+    rebuild(store, 15, (16, 25))
+    b.engine.store = place_in(state, store)
+
+    def refuse(*_):
+        raise NeedsOperator("name that revision to go there")
+
+    b.engine.replay_changes = refuse
+    with pytest.raises(testing.ActionFailed, match=r"name that revision.*keep time= beside"):
+        act(b, state, "restore", time=format_time(NOON + second))
 
 
 @pytest.mark.parametrize("is_named", [False, True])
@@ -494,7 +510,7 @@ def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):
     ("wrong", "text"),
     [
         ({"time": "noon"}, "write it like 2026-12-18 14:03:20"),
-        ({"time": "2026-01-02 12:00", "revision": 5}, "either time= or revision="),
+        ({"time": "2025-01-02 12:00", "revision": 12}, "see the result restorable"),
         ({"revision": -1}, "revision is between 1 and"),
         ({"revision": 0}, "revision is between 1 and"),
         ({"time": ""}, "time is empty"),

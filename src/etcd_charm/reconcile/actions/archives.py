@@ -3,10 +3,11 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import ops
 
+from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import find_folder
 from etcd_charm.cluster.interfaces.histories import parse_history
 from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
@@ -18,6 +19,8 @@ from kvclient.archive.times import format_time, parse_time
 
 if TYPE_CHECKING:
     from etcd_charm.workload.archives.store import ArchiveStore, Restorable
+
+KEEP_TIME: Final = "another history may have the same revisions, so keep time= beside revision="
 
 
 class Past:
@@ -90,9 +93,11 @@ class Past:
         is_own = find_folder(snapshot_id) in ("", choose_folder(self._charm))
         branch = read_branch(self._charm) if is_own else ""
         found = archive.list_restorable(self._kept, snapshot_id, branch, second)
-        if revision and not snapshot_id:
+        if not (second or snapshot_id):
             found = [one for one in found if not self._find_reuse(one)]
         chosen = _choose(archive, found, snapshot_id, second, revision)
+        if revision:
+            second = 0  # it has chosen the history
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
             changes.mkdir()
@@ -106,14 +111,18 @@ class Past:
             if second and chosen.base.is_state_at(second, changes):
                 revision = chosen.base.revision
             until = f"--to-revision={revision}" if revision else f"--to-time={format_time(second)}"
-            yield self._workload.replay_changes(source, changes, [until])
+            try:
+                later = self._workload.replay_changes(source, changes, [until])
+            except NeedsOperator as need:
+                if second and (self._find_reuse(chosen) or chosen.history != chosen.base.history):
+                    raise NeedsOperator(f"{need}; {KEEP_TIME}") from need
+                raise
+            yield later
 
 
 def _read_point(event: ops.ActionEvent) -> tuple[int, int]:
-    """Return the second and the revision that are asked for; one of them is 0."""
+    """Return the second and the revision that are asked for; 0 for one that is not."""
     text, revision = read_text(event, "time"), read_revision(event)
-    if text and revision:
-        raise ActionRefused("say either time= or revision=")
     try:
         return parse_time(text) if text else 0, revision
     except ValueError as error:
@@ -136,12 +145,11 @@ def _choose(
         named = [one for one in found if one.base.snapshot_id == snapshot_id]
         fitting = [one for one in named if revision <= one.last_revision]
         found = (fitting or named[-1:])[:1]  # a restore says where that one ends
-    elif revision:
-        found = [one for one in found if one.base.last_revision <= revision]
     else:
-        found = [one for one in found if one.base.made_at <= format_time(second)]
+        found = [one for one in found if not revision or one.base.last_revision <= revision]
+        found = [one for one in found if not second or one.base.made_at <= format_time(second)]
     for one in found:
-        if not (second and archive.has_changes_of(one, second)):
+        if revision or not archive.has_changes_of(one, second):
             return one
     raise ActionRefused(
         "no snapshot in the bucket is from before that and continued by archived changes: see the "
