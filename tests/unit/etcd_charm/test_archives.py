@@ -1,6 +1,9 @@
 """Archived changes: who archives, what the bucket then has, and the way back to a time."""
 
+import shutil
+import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from ops import testing
@@ -10,9 +13,12 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.interfaces.buckets import format_place
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
+from etcd_charm.workload.archives.service import replay
 from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.backups.room import MEMBER_BYTES
 from etcd_charm.workload.engines.interface import ArchiveReport
+from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
 from etcdwire.changes.segments import (
     SegmentBuilder,
@@ -210,6 +216,37 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
     store.objects[f"app/changes/1/{name_segment(11, 40)}"] = b"damaged"
     with pytest.raises(NeedsOperator, match="is no segment of changes"):
         archive.fetch(found, tmp_path)
+
+
+def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
+    """Those from the bucket, and the snapshot that is made of them."""
+    paths, changes = Paths(charm=tmp_path, root=tmp_path), tmp_path / "changes"
+    changes.mkdir()
+    tool = paths.engine / "bin/raftkvctl"
+    tool.parent.mkdir(parents=True)
+    tool.write_text(
+        f"#!{sys.executable}\nimport sys\nopen(sys.argv[4], 'wb').write(bytes(2 << 20))"
+    )
+    tool.chmod(0o755)
+    (source := tmp_path / "snapshot.db").write_bytes(b"data")
+    usage = SimpleNamespace(free=MEMBER_BYTES + (1 << 20))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    with pytest.raises(NeedsOperator, match="needs more than 1 MiB"):
+        replay(paths, source, changes, [])
+    usage.free += 1 << 20
+    assert replay(paths, source, changes, []).stat().st_size == 2 << 20
+    usage.free = MEMBER_BYTES
+    archive = ArchiveStore(store, "app")
+    with pytest.raises(NeedsOperator, match="have to stay"):
+        archive.fetch(archive.list_restorable()[0], changes)
+
+
+def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, tmp_path):
+    """The archive lacks its last change, and so the time of that."""
+    store.made["app/etcd-snapshot-2.tar.gz"] = format_time(NOON + 15)
+    (tmp_path / name_segment(21, 30)).write_bytes(make_segment(21, 30))
+    base = ArchiveStore(store, "app").list_restorable()[0].base
+    assert [base.is_state_at(NOON + second, tmp_path) for second in (15, 16)] == [False, True]
 
 
 def set_aside(store: FakeStore) -> None:

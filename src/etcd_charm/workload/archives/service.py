@@ -4,8 +4,10 @@ The order has the keys of the bucket, so it is a file of root's, never a command
 """
 
 import contextlib
+import errno
 import hashlib
 import json
+import os
 import shutil
 import sys
 import tarfile
@@ -16,7 +18,7 @@ from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket
-from etcd_charm.workload.backups import snapshots
+from etcd_charm.workload.backups import room, snapshots
 from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.engines.service import is_enabled, reload_units
@@ -108,7 +110,7 @@ def replay(paths: Paths, archive: Path, changes: Path, arguments: Sequence[str])
     """Make a later snapshot from one and the changes after it; return its archive.
 
     Raises:
-        NeedsOperator: the changes do not reach that far, or something is damaged.
+        NeedsOperator: the changes do not reach that far, something is damaged, or there is no room.
     """
     tool = paths.engine / "bin/raftkvctl"
     if not tool.exists():  # the engine is etcd
@@ -116,12 +118,21 @@ def replay(paths: Paths, archive: Path, changes: Path, arguments: Sequence[str])
     content = snapshots.unpack_content(archive, changes.parent, copies=1)
     later = changes.parent / f"later-{snapshots.DATABASE}"
     command = [str(tool), "snapshot", "replay", str(content.database), str(later)]
+    command += ["--changes", str(changes), *arguments]
+    # Changes may be far larger than their segments, and than the snapshot.
+    room_bytes = max(0, shutil.disk_usage(changes).free - room.MEMBER_BYTES)
     try:
-        host.run_program([*command, "--changes", str(changes), *arguments], timeout_s=REPLAY_S)
+        host.run_program(["prlimit", f"--fsize={room_bytes}", *command], timeout_s=REPLAY_S)
     except host.ProgramFailed as error:
+        if os.strerror(errno.EFBIG) in str(error):
+            raise NeedsOperator(
+                f"the snapshot with its changes needs more than {room_bytes >> 20} MiB on the disk of "
+                f"the data, where {room.MEMBER_BYTES >> 20} MiB have to stay for the member"
+            ) from error
         raise NeedsOperator(str(error).partition("Error: ")[2] or str(error)) from error
     if content.v2_keys is None:
         return later
+    room.demand_room(changes, later.stat().st_size + content.v2_keys.stat().st_size)
     joined = changes.parent / "later.tar"
     with tarfile.open(joined, "w") as target:
         target.add(later, arcname=snapshots.DATABASE)

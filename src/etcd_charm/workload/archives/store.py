@@ -22,6 +22,7 @@ from etcd_charm.cluster.interfaces.histories import (
     parse_history,
 )
 from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcdwire.changes.rows import Row, revision_of
 from etcdwire.changes.segments import (
@@ -71,12 +72,13 @@ class Base:
         """Whether a time lies between the snapshot and the first later change in a folder.
 
         The changes alone do not know that: the snapshot's own revision may be older than they are.
+        A snapshot of that very second may have changes that were made within it.
 
         Raises:
             NeedsOperator: the segment with that change is damaged.
         """
         span = next((one for one in list_spans(changes) if one.last > self.revision), None)
-        if span is None or self.made_at > format_time(second):
+        if span is None or self.made_at >= format_time(second):
             return False
         name = name_segment(*span)
         try:
@@ -335,7 +337,7 @@ class ArchiveStore:
         The archiver goes on meanwhile: a segment may be gone that was there, and a joined one has it.
 
         Raises:
-            NeedsOperator: one is damaged, or there is another key.
+            NeedsOperator: one is damaged, or there is another key, or no room.
         """
         reached = 0
         while True:
@@ -349,7 +351,8 @@ class ArchiveStore:
                     del names[0]  # the snapshot has its changes, and a newer key
                 for name, data in self._objects.read_all(names):
                     header, opened = self._open_until(name, data, lasts[name])
-                    (target / name_segment(header.first, header.last)).write_bytes(opened)
+                    with open_sparing(target / name_segment(header.first, header.last)) as file:
+                        file.write(opened)
                     if 0 < revision <= header.last or 0 < second <= header.last_second:
                         return
                     reached = header.last
