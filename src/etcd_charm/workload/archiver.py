@@ -110,6 +110,8 @@ class Archiver:
         self._cared_for = self._begin_at
         self._care_s = 0.0
         self._lacks_room = False
+        self._is_stuck = False
+        """Whether taking changes has failed, and has not caught up since: to begin again is no cure."""
         self._is_broken = False
 
     @property
@@ -156,7 +158,8 @@ class Archiver:
                 pause_s = min(pause_s * 2, PAUSE_MAX_S)
                 continue
             pause_s = PAUSE_S
-            if not self._has_ended and (self._following is not None or not self._order.collects):
+            works = self._following is not None and (self._lacks_room or not self._is_stuck)
+            if not self._has_ended and (works or not self._order.collects):
                 self._tell(NO_ROOM.format(self._home) if self._lacks_room else "")
             if not self._order.collects:
                 return
@@ -291,7 +294,7 @@ class Archiver:
             except DivergedError as error:
                 self._end_branch(str(error).removesuffix(f": {REMEDY}"))
             except (KvClientError, ArchiveError, NeedsOperator, OSError) as error:
-                self._following, self._lacks_room = None, False
+                self._following, self._lacks_room, self._is_stuck = None, False, True
                 if not self._has_ended:
                     self._tell(str(error))
                 self._is_over.wait(PAUSE_S)
@@ -344,7 +347,7 @@ class Archiver:
         return Following(client, collector, keep, report, self._note)
 
     def _note(self, _: int, second: int) -> None:
-        self._kept_s = second
+        self._kept_s, self._is_stuck = second, False
 
     def _find_end(self, client: Client, folder: Path) -> int:
         """The last revision that is archived, by changes or by a snapshot; 0 if there is none.

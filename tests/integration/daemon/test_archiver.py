@@ -233,6 +233,27 @@ def test_a_problem_with_outdated_changes_stays_reported(cluster: Cluster, tmp_pa
     assert said[1:3] == ["access is denied"] * 2
 
 
+def test_a_problem_with_a_change_stays_reported_while_it_is_tried_again(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    said: list[str] = []
+
+    def refuse(*_: object) -> None:
+        said.append(read_report(tmp_path).problem)
+        raise OSError("no inode")
+
+    monkeypatch.setattr(archiver, "write_segment", refuse)
+    store = FakeStore()
+    with cluster.client() as client:
+        revision = client.put("k", "0")
+        store.objects["app/a.tar.gz"] = b""
+        store.places["app/a.tar.gz"] = format_place(read_cluster_id(client), revision, revision)
+        client.put("k", "1")
+    with Unit(cluster, tmp_path, store).run():
+        wait_for(lambda: len(said) > 2, 20, "it has tried again")
+    assert said[1:3] == ["no inode"] * 2
+
+
 def test_a_problem_ends_with_the_order_that_had_it(cluster: Cluster, tmp_path: Path) -> None:
     store = FakeStore()
     unit = Unit(cluster, tmp_path, store)
