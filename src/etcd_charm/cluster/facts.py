@@ -214,6 +214,8 @@ class PeerUnit:
     """The restore that the unit takes part in, and how far it is: `a1b2 stopped`."""
     has_bad_disk: bool = False
     """Whether the disk of its data takes no more: it is full, or read-only."""
+    has_not_started: bool = False
+    """Its member tries to start with the present files, and has not come to answer."""
     reached: frozenset[str] = frozenset()
     """The URLs to which other members are about to move, and that take its connections."""
 
@@ -525,6 +527,11 @@ class Facts(ModelFacts):
     def member(self) -> MemberView | None:
         """This unit's own line of the member list."""
         return self.view.find(self.unit, self.peer_url) if self.view else None
+
+    @property
+    def start_problem(self) -> str:
+        """What this unit's engine says of its start, as long as its member does not answer."""
+        return "" if self.member and self.member.is_reachable else self.engine.start_progress
 
     @property
     def silent_units(self) -> frozenset[UnitName]:

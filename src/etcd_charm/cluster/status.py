@@ -121,7 +121,7 @@ def describe(facts: Facts, plan: Plan) -> Report:
         report = _describe_health(facts, view)  # also on the data of a unit that is gone
         if facts.engine.rebuild_state is RebuildState.FAILED and report.level is Level.BLOCKED:
             return Report(Level.BLOCKED, f"{report.message}, {REBUILD_FAILED}")
-        own = facts.engine.start_progress if facts.member and not facts.member.is_reachable else ""
+        own = facts.start_problem if facts.member else ""
         return Report(report.level, f"{report.message}; {own}") if own else report
     if view is None or facts.member is None or not facts.engine.is_running:
         reason = plan.waiting.reason if plan.waiting else "not a member yet"
@@ -129,8 +129,7 @@ def describe(facts: Facts, plan: Plan) -> Report:
     if view.standby is not None and view.standby.phase == "retired":
         return describe_standby(view.standby, "")
     health = _describe_health(facts, view)
-    own = "" if facts.member.is_reachable else facts.engine.start_progress
-    own = own or _describe_move(facts)
+    own = facts.start_problem or _describe_move(facts)
     if health.level is not Level.ACTIVE:
         return Report(health.level, f"{own}; {health.message}") if own else health
     if facts.member.is_learner:

@@ -15,6 +15,7 @@ from unittest import mock
 import pytest
 
 from etcd_charm.cluster.members import leaving
+from etcd_charm.cluster.members.rollout import ELECTION_S
 from etcd_charm.cluster.steps import RestartMember
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
@@ -28,7 +29,7 @@ from tests.simulation.charm.typist import (
     choose_peer_port,
     choose_recovery,
 )
-from tests.simulation.charm.whole_machine import DAY_S
+from tests.simulation.charm.whole_machine import DAY_S, FATAL_LIMIT
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.conftest import DECLARED
 
@@ -489,6 +490,24 @@ def test_a_longer_timeout_reaches_members_that_cannot_elect(seed: int, tmp_path:
         model.configure("network-profile", "wan")
         step_until(model, cluster.accepts_writes)
         step_until(model, lambda: all(m.election_ms == 5000 for m in cluster.members.values()))
+        settle(model)
+        judge(model)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+def test_a_fatal_change_stays_with_one_member_while_the_others_stall(
+    seed: int, tmp_path: Path
+) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=3) as model:
+        cluster = model.staying[0].cluster
+        assert cluster is not None
+        model.configure("memory-limit", f"{FATAL_LIMIT >> 20}M")
+        step_until(model, lambda: any(a.machine.is_failing for a in model.agents.values()))
+        cluster.sync_ms, end_s = 2000, model.now_s + 2 * ELECTION_S
+        step_until(model, lambda: model.now_s >= end_s)
+        cluster.sync_ms = 0
+        assert cluster.accepts_writes(), describe(model)
+        model.configure("memory-limit", None)
         settle(model)
         judge(model)
 

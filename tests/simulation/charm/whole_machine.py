@@ -47,6 +47,8 @@ if TYPE_CHECKING:
     from tests.simulation.charm.whole_model import WholeModel
 
 DAY_S = 86_400
+FATAL_LIMIT = 129 << 20
+"""No member starts with so little memory."""
 SCHEDULED = "scheduled_snapshot"
 
 
@@ -66,6 +68,8 @@ class WholeMachine(FakeEngine):
         self.lacks_storage = False
         """Whether the file system of the data is not mounted."""
         self.no_quorum_since_s = 0
+        self.is_failing = False
+        """Whether systemd starts the member again and again."""
         self.restore_problem = ""
         self.ordered_s = 0
         """When the last restore was asked for."""
@@ -82,6 +86,9 @@ class WholeMachine(FakeEngine):
         self.actor.port = wanted.settings.peer_port
         self.actor.wanted = prepared.fingerprint
         self.model.settings = wanted.settings
+        if self.is_failing and wanted.settings.memory_limit_bytes != FATAL_LIMIT:
+            self.is_failing = False
+            self.model.start(self.actor)
         return prepared
 
     def _demand_room(self) -> None:
@@ -94,6 +101,8 @@ class WholeMachine(FakeEngine):
             found = replace(found, data=DataState.UNMOUNTED)
         disk = Disk(1 << 30, 0) if self.is_full else found.disk
         found = replace(found, no_quorum_since_s=self.no_quorum_since_s)
+        if self.is_failing:
+            found = replace(found, is_running=True, is_ready=False, start_progress="out of memory")
         return replace(found, restore_problem=self.restore_problem, disk=disk)
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
@@ -121,6 +130,11 @@ class WholeMachine(FakeEngine):
             case RestartMember():
                 self.model.check_spared(self.actor, is_leaving=False)
                 self._take_timeout()
+                if self.prepared[-1].settings.memory_limit_bytes == FATAL_LIMIT:
+                    self.model.carry_out(self.actor, step)
+                    self.model.stop(self.actor)
+                    self.is_failing = True
+                    raise Retry("the engine is restarting")
             case GiveUpRestore(restore_id, reason) if not self.actor.has_swapped:
                 self._give_up(restore_id, reason)
                 return

@@ -115,7 +115,12 @@ def _cannot_elect(facts: Facts) -> bool:
     The change may be the remedy: a longer `election_timeout` beside slow disks, or another engine. The
     others would never be healthy before it. Without a majority a restart gains nothing, and ends the
     reads that this member still serves.
+
+    The change may as well be what keeps a member from starting. The others then keep what they have: one
+    that hangs may go on, and would find nobody left to vote with.
     """
+    if any(peer.has_not_started for peer in facts.peers if peer.unit in facts.units_alive):
+        return False
     view, own, since_s = facts.view, facts.member, facts.engine.no_quorum_since_s
     if view is None or view.leader_id != NO_MEMBER or own is None or not own.is_reachable:
         return False

@@ -93,6 +93,8 @@ BAD_DISK: Final = "bad-disk"
 """`yes` while the disk of this unit's data takes no more."""
 CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
+NOT_STARTED: Final = "not-started"
+"""`yes` while this unit's member fails to start, or takes long."""
 REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
@@ -299,6 +301,7 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         rotation_step=bag.get(ROTATION_STEP, ""),
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
+        has_not_started=bool(bag.get(NOT_STARTED)),
         reached=frozenset(bag.get(REACHED, "").split()),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         zone=bag.get(ZONE, ""),
