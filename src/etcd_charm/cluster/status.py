@@ -139,7 +139,14 @@ def describe(facts: Facts, plan: Plan) -> Report:
     prefix = "(leader) " if facts.is_leader else ""
     notes = "".join(f", {note}" for note in list_notes(facts))
     joining = f", {len(view.learners)} joining" if view.learners else ""
+    joining += _describe_absent_learners(view)
     return Report(Level.ACTIVE, f"{prefix}{health.message}{joining}{notes}")
+
+
+def _describe_absent_learners(view: ClusterView) -> str:
+    """Name those that have run and take no part now: restarts and other joiners wait for them."""
+    absent = [learner for learner in view.learners if learner.name and not learner.takes_part]
+    return f", {describe_absent(absent)}" if absent else ""
 
 
 def describe_service(facts: Facts, plan: Plan) -> Report:
@@ -359,6 +366,7 @@ def describe_app(facts: Facts, plan: Plan) -> Report | None:
     text = describe_tolerance(len(view.voters))
     if former := _list_former(facts, plan):
         text += f", {len(former)} still to restart: {', '.join(former)}"
+        text += _describe_absent_learners(view)
     if view.standby is not None:
         part = describe_standby(view.standby, f"juju run {facts.unit} promote force=true")
         if part.level is not Level.ACTIVE:

@@ -302,9 +302,10 @@ class LocalWorkload(Workload):
             return 0
         buckets = sync_times.read_buckets(memory.serving_url, self._admin.tls)
         p99_ms = sync_times.find_p99_ms(sync_times.since(memory.sync_counts, buckets))
+        counts, now_s = tuple(count for _, count in buckets), int(time.time())
         if p99_ms is None:
-            return memory.sync_p99_ms
-        self._memory.note(sync_counts=tuple(count for _, count in buckets), sync_p99_ms=p99_ms)
+            return memory.sync_p99_ms if now_s - memory.sync_measured_s < sync_times.HOLDS_S else 0
+        self._memory.note(sync_counts=counts, sync_p99_ms=p99_ms, sync_measured_s=now_s)
         return p99_ms
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:

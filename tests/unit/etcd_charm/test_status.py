@@ -144,6 +144,26 @@ def test_a_machine_that_takes_no_files_is_looked_at_and_leaves(paths, monkeypatc
         workload.pause(paused=True)
 
 
+def test_a_slow_disk_of_long_ago_is_not_said_of_an_idle_member(paths, monkeypatch):
+    memory, workload = MemoryFile(paths.memory), LocalWorkload(paths)
+    memory.change(serving_url="https://10.0.0.0:2379")
+    monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
+    monkeypatch.setattr(sync_times, "read_buckets", lambda *_: ((0.5, 0), (1.0, 200)))
+
+    def measure(now_s: int) -> int:
+        monkeypatch.setattr("time.time", lambda: now_s)
+        return workload.inspect("", None).disk.sync_p99_ms
+
+    assert [measure(1000), measure(1899), measure(1900)] == [995, 995, 0]
+
+
+def test_a_learner_that_holds_up_restarts_is_named():
+    seen = view(member(0), member(1), member(2, is_learner=True, is_reachable=False))
+    known = facts(1, 2, view=seen, wanted="c2")
+    assert describe(known, decide(known)).message.endswith("1 joining, no answer from etcd2")
+    assert describe_app(known, decide(known)).message.endswith("etcd/0, no answer from etcd2")
+
+
 def test_a_unit_tells_the_others_while_its_disk_is_full(bench):
     b, state = changed(bench, disk=FULL)
     state = b.run(b.context.on.update_status(), state)

@@ -16,6 +16,8 @@ from kvclient import ClientTLS
 TIMEOUT_S = 1.0
 SAMPLES_MIN = 100
 """Fewer syncs have no 99th percentile."""
+HOLDS_S = 900
+"""An idle cluster may take days for that many, and its disk has long recovered."""
 _BUCKET = re.compile(
     rb'^etcd_disk_wal_fsync_duration_seconds_bucket\{le="([^"]+)"\} (\d+)$', re.MULTILINE
 )

@@ -109,6 +109,7 @@ class Memory:
     sync_counts: tuple[int, ...] = ()
     """What the engine's histogram of log syncs showed at the look that gave `sync_p99_ms`."""
     sync_p99_ms: int = 0
+    sync_measured_s: int = 0
     bucket_asked: str = ""
     """Hash of the bucket, keys and all, that was last asked whether it can be used."""
     bucket_asked_s: int = 0
