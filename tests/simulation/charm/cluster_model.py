@@ -34,6 +34,8 @@ class Member:
     is_cut_off: bool = False
     """Clients reach it, and other members do not."""
     election_ms: int = 1000
+    is_astray: bool = False
+    """It answers the only voter where that was, behind the firewall, until one of them restarts."""
 
     @property
     def client_url(self) -> str:
@@ -139,7 +141,8 @@ class Cluster:
         member = self.members.get(member_id)
         if member is None or not member.is_learner:
             return
-        if not member.is_running:
+        is_hidden = all(is_closed(m.peer_url) for m in self.members.values() if not m.is_learner)
+        if not member.is_running or member.is_astray or is_hidden:
             raise Retry("can only promote a learner member which is in sync with leader")
         if member.contacts_until_caught_up > 0:
             member.contacts_until_caught_up -= 1
@@ -169,5 +172,9 @@ class Cluster:
 
     def update(self, member_id: MemberId, peer_url: str) -> None:
         self._demand_quorum()
-        self.members[member_id].peer_url = peer_url
+        mover = self.members[member_id]
+        if is_closed(mover.peer_url) and not mover.is_learner:
+            for member in self.members.values():
+                member.is_astray = member.is_learner
+        mover.peer_url = peer_url
         self.history.append(f"update {member_id}")

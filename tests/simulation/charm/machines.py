@@ -431,7 +431,9 @@ class Machines:
         """A restarted engine listens where it is to be, and where it was announced."""
         unit.stopped_for = ()
         member = unit.cluster.members.get(unit.member_id) if unit.cluster else None
-        if member is not None:
+        if member is not None and unit.cluster is not None:
+            for other in (member,) if member.is_learner else unit.cluster.members.values():
+                other.is_astray = False
             member.listens = frozenset((unit.peer_url, member.peer_url))
             member.has_tls = not unit.started_with.endswith(PLAIN)
 

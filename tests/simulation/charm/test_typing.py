@@ -478,6 +478,27 @@ def test_units_join_once_the_only_member_is_back_from_behind_a_firewall(
 
 
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+def test_a_learner_that_runs_finds_the_only_voter_behind_a_firewall_again(
+    seed: int, tmp_path: Path
+) -> None:
+    with begin_story(seed, tmp_path, WholeModel, units=1) as model:
+        cluster = model.staying[0].cluster
+        assert cluster is not None
+        (voter,) = cluster.members.values()
+        model.add_unit()
+        step_until(model, lambda: sum(one.is_running for one in cluster.members.values()) == 2)
+        joiner = model.agents[model.staying[1].name]
+        run_action(model, "pause", {"force": True}, joiner)
+        model.configure("management_port", CLOSED_PORT)
+        step_until(model, lambda: not voter.is_found)
+        model.configure("management_port", 2380)
+        model.run_hook(model.agents[model.staying[0].name], "config_changed")
+        run_action(model, "resume", {}, joiner)
+        settle(model)
+        judge(model)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
 def test_a_longer_timeout_reaches_members_that_cannot_elect(seed: int, tmp_path: Path) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=2 + seed % 2) as model:
         cluster = model.staying[0].cluster

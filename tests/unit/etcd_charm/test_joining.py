@@ -65,6 +65,15 @@ def test_its_status_says_why_it_does_not_start():
 
 
 @pytest.mark.parametrize(("listed", "steps"), [(FORMER, (RestartMember("c2"),)), (url(0), ())])
-def test_the_only_voter_does_not_wait_for_it_to_move(listed, steps):
-    members = view(member(0, peer_urls=(listed,)), member(1, **NEVER_RAN))
+@pytest.mark.parametrize("learner", [NEVER_RAN, {"is_learner": True}])
+def test_the_only_voter_does_not_wait_for_it_to_move(listed, steps, learner):
+    members = view(member(0, peer_urls=(listed,)), member(1, **learner))
     assert decide(facts(1, view=members, wanted="c2", turn=Turn(ME, 1))).steps == steps
+
+
+def test_the_only_voter_connects_anew_after_its_move():
+    mover = member(0, peer_urls=(FORMER,))
+    move = UpdateMember(mover.member_id, url(0))
+    beside = facts(1, view=view(mover, member(1, **NEVER_RAN)))
+    assert decide(beside).steps == (move, RestartMember("c1"))
+    assert decide(facts(view=view(mover))).steps == (move,)

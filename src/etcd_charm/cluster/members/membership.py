@@ -19,6 +19,7 @@ from etcd_charm.cluster.steps import (
     Plan,
     Promote,
     RemoveMember,
+    RestartMember,
     SetDataAside,
     StartJoiner,
     StartMember,
@@ -103,8 +104,17 @@ def _name_unit(facts: Facts, member: MemberView) -> str:
 
 
 def _announce(member: MemberView, facts: Facts) -> tuple[UpdateMember]:
-    """The port has changed between entering the list and starting."""
     return (UpdateMember(member.member_id, facts.peer_url),)
+
+
+def _call_learners(facts: Facts, member: MemberView) -> tuple[RestartMember, ...]:
+    """Have the only voter connect anew after its move: raftkvd names its address only then.
+
+    A learner that cannot answer at the former address is sent no entries, so never the one of the move.
+    """
+    view = facts.view
+    is_needed = view is not None and view.voters == (member,) and view.learners
+    return (RestartMember(facts.wanted),) if is_needed else ()
 
 
 def _is_nobody_left(facts: Facts) -> bool:
@@ -230,7 +240,7 @@ def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
         return None  # a learner too restarts first: where it is listed, it may never catch up
     if is_moving and not is_unreached(facts):
         return Plan(
-            steps=(UpdateMember(member.member_id, facts.peer_url),),
+            steps=(*_announce(member, facts), *_call_learners(facts, member)),
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),
         )
     if member.is_learner:

@@ -91,11 +91,11 @@ def _is_spare(facts: Facts) -> bool:
 
 
 def _is_sought(facts: Facts) -> bool:
-    """Whether this is the only voter, and has to move before a member that never ran may find it."""
+    """Whether this is the only voter, and has to move before a learner may find it."""
     view, own = facts.view, facts.member
     if view is None or own is None or facts.peer_url in own.peer_urls:
         return False
-    return view.voters == (own,) and not any(learner.name for learner in view.learners)
+    return view.voters == (own,)
 
 
 def _awaits_quorum(facts: Facts) -> bool:
