@@ -268,6 +268,17 @@ def test_serial_numbers_may_be_long(server: Server) -> None:
     assert "Traceback" not in server.log()
 
 
+def test_an_unreadable_certificate_in_a_chain_is_refused_in_one_line(server: Server) -> None:
+    extra = ssl.PEM_cert_to_DER_cert(server.others.issue("extra")[0].read_text())
+    address, no_name = b"\x87\x04\x7f\0\0\1", b"\x82\x04\xff\xff\xff\xff"
+    chain = server.somebody[0]
+    with chain.open("a") as file:
+        file.write(ssl.DER_cert_to_PEM_cert(extra.replace(address, no_name)))
+    assert not server.is_served(server.somebody)
+    assert "a certificate behind that of 'somebody' cannot be read" in server.log()
+    assert "Traceback" not in server.log()
+
+
 def test_a_damaged_list_leaves_the_former_one_in_use(server: Server) -> None:
     server.crl.write_bytes(server.clients.revoke(SERIAL))
     wait_for(lambda: not server.is_served(server.somebody), WAIT_S, "the revocation")

@@ -63,7 +63,11 @@ class Guard:
         if self._check is None:
             return ""
         own = tls.getpeercert(binary_form=True) or b""
-        for shown, encoded in ((certificate, own), *_list_authorities(tls)):
+        try:
+            authorities = _list_authorities(tls)
+        except (ValueError, ssl.SSLError):  # OpenSSL passes over one that it does not need
+            return f"a certificate behind that of {name!r} cannot be read"
+        for shown, encoded in ((certificate, own), *authorities):
             digits = shown["serialNumber"]
             is_cut = digits.endswith("\\\n")  # ``ssl`` shows the first 35 bytes
             serial = self._check.read_serial(encoded) if is_cut else int(digits, 16)
