@@ -5,13 +5,14 @@ from __future__ import annotations
 import http.client
 import logging
 import ssl
+from contextlib import suppress
 from typing import Final
 
 from raftkv.replica.members.forcing import NotForceableError, force_alone, read_membership
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.join import fetch_members
 from raftkv.server.settings.flags import ConfigError
-from raftkv.values import Member
+from raftkv.values import ClusterId, Member
 
 _LOG: Final = logging.getLogger("raftkv")
 
@@ -29,7 +30,8 @@ def force(opened: Opened, context: ssl.SSLContext | None) -> None:
     boot = opened.boot
     membership = read_membership(boot)
     others = [m for m in membership.members.values() if m.member_id != opened.member_id]
-    answering = [m for m in others if not m.is_learner and _answers(m, context)]
+    voters = [m for m in others if not m.is_learner]
+    answering = [m for m in voters if _answers(m, opened.cluster_id, context)]
     living = [f"{m.member_id:x} {m.name}" for m in answering]
     if opened.member_id in membership.voters:  # a learner makes no majority
         living.append("this member")
@@ -52,11 +54,10 @@ def force(opened: Opened, context: ssl.SSLContext | None) -> None:
     _LOG.warning("--force-new-cluster: removed %s; take the flag away now", names)
 
 
-def _answers(member: Member, context: ssl.SSLContext | None) -> bool:
+def _answers(member: Member, cluster_id: ClusterId, context: ssl.SSLContext | None) -> bool:
+    """A lost member's address may be that of another cluster's by now."""
     for url in member.peer_urls:
-        try:
-            fetch_members(url, context)
-        except (OSError, ValueError, KeyError, http.client.HTTPException):
-            continue
-        return True
+        with suppress(OSError, ValueError, KeyError, http.client.HTTPException):
+            if fetch_members(url, context).cluster_id == cluster_id:
+                return True
     return False

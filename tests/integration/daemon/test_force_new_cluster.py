@@ -90,6 +90,19 @@ def test_refused_while_a_majority_lives(tmp_path: Path) -> None:
         cluster.wait_healthy()
 
 
+def test_another_cluster_at_a_lost_address_makes_no_majority(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, size=2) as cluster:
+        survivor, lost = cluster.members
+        survivor.kill()
+        lost.kill()
+        shutil.rmtree(tmp_path / lost.name)
+        position = lost.arguments.index("--initial-cluster")
+        lost.arguments[position + 1] = f"{lost.name}={lost.peer_url}"
+        lost.start()
+        wait_for(lambda: is_healthy(lost.client_url), 20, "the other cluster serves")
+        start_forced(survivor)
+
+
 def test_a_learner_is_refused_while_the_only_voter_lives(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
         voter = cluster.members[0]
