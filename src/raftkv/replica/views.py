@@ -74,6 +74,11 @@ class ReplicaViews:
         """The end of this member's log."""
         return Index(self._core.state.log.last)
 
+    @property
+    def last_term(self) -> Term:
+        """The term of the entry at ``last_index``."""
+        return Term(self._core.state.log.last_term)
+
     def measure_applied(self, after: Index) -> tuple[int, int]:
         """(count, bytes of data) of the applied entries in memory behind this index. Linear."""
         log = self._core.state.log

@@ -212,8 +212,8 @@ class Driver:
         for thread in threads:
             thread.wake()
         self._store.watch_space()
-        is_unfit = (changed and self._space.is_full) or self._store.is_swamped
-        if is_unfit and self.leader_id == self.member_id:
+        leads, is_newly_full = self.leader_id == self.member_id, changed and self._space.is_full
+        if leads and (self._store.begins_hand_over(self.loop.time()) or is_newly_full):
             self.step_down(lambda: None)  # perhaps another one has room
 
     def end_proposals(self) -> None:
@@ -313,7 +313,7 @@ class Driver:
     @property
     def takes_entries(self) -> bool:
         """See ``peers.PeersOwner``."""
-        return not self._log.is_overloaded and self._store.takes_entries
+        return not self._log.is_overloaded
 
     def feed_messages(self, received: list[Input]) -> None:
         """Take the messages that one peer sent together."""

@@ -10,7 +10,9 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
+from raftkv.replica.codecs.batch import decode_commands, decode_header
 from raftkv.replica.codecs.commands import CommandKind
+from raftkv.values import Entry, EntryKind
 
 WAIT_MAX_S: Final = 7.0
 """As long as etcd lets a request wait."""
@@ -32,6 +34,14 @@ _NEVER_HELD: Final = frozenset(
 """These add no values. Readers have to log in, and the clients of all members rely on expiry."""
 Writes = tuple[list[bytes], list[object]]
 """Commands, and who waits for each."""
+
+
+def is_never_held(entry: Entry) -> bool:
+    """Whether an entry has only what a member proposes however much waits for its disk."""
+    if entry.kind is not EntryKind.COMMANDS or not entry.data:
+        return True
+    commands = decode_commands(entry.data, decode_header(entry.data)[3])
+    return all(command[0] in _NEVER_HELD for command in commands)
 
 
 class HeldWrites:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
+from operator import methodcaller
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -18,6 +20,8 @@ from tests.integration.daemon.test_standby import wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
+
+DELETE_ALL = methodcaller("delete_prefix", b"k/")
 
 
 def fill(disk: Path, left_bytes: int = 0) -> Path:
@@ -308,6 +312,92 @@ def test_a_member_that_leads_with_a_full_store_hands_over(
                 client.put(b"large", bytes(1 << 20))
         wait_for(lambda: client.status().leader_id not in (0, full), 20, "another one leads")
         wait_for(lambda: is_written(client), 20, "the cluster goes on")
+
+
+@contextlib.contextmanager
+def full_stores(tmp_path: Path, full_count: int) -> Iterator[tuple[Cluster, Path]]:
+    """Three members with 8000 keys; the last ones have their stores on a disk that takes no commit."""
+    with small_disk(tmp_path / "disk") as disk:
+        cluster = Cluster("raftkv", tmp_path, size=3)
+        cluster.make_members(["m0", "m1", "m2"])
+        full = cluster.members[-full_count:]
+        for member in full:
+            (disk / member.name).mkdir(mode=0o700)
+            (tmp_path / member.name).symlink_to(disk / member.name)
+            member.arguments += ["--wal-dir", str(tmp_path / f"log-{member.name}")]
+        with contextlib.ExitStack() as stack:
+            stack.push(cluster)
+            cluster.start_members()
+            cluster.lead(cluster.members[0])
+            client = stack.enter_context(cluster.client(cluster.endpoints[:1]))
+            client.user_add("root", "secret")
+            client.user_grant_role("root", "root")
+            for number in range(80):
+                client.txn(then=[put(b"k/%d/%d" % (number, one), b"") for one in range(100)])
+            for member in full:
+                with Client([member.client_url]) as there:
+                    there.get(b"all is applied")
+                    there.defragment()  # and committed, in a file without free pages
+                reserve = disk / member.name / "member" / "reserve"
+                reserve.with_name("taken").hardlink_to(reserve)  # giving it up frees nothing
+            fill(disk)
+            client.put(b"large", bytes(1 << 20))
+            for member in full:
+                wait_for(partial(has_said, member, "disk is full"), 20, "it has noticed")
+            yield cluster, disk
+
+
+def has_said(member: Process, text: str) -> bool:
+    return text in member.log.read_text()
+
+
+def is_done(member: Process, call: Callable[[Client], object], **login: Any) -> bool:
+    with contextlib.suppress(KvClientError):
+        with Client([member.client_url], timeout_s=3, **login) as client:
+            call(client)
+        return True
+    return False
+
+
+def wait_for_reads(cluster: Cluster, **login: Any) -> None:
+    for member in cluster.members:
+        reads = partial(is_done, member, methodcaller("get", b"k"), **login)
+        wait_for(reads, 20, f"{member.name} answers a linearizable read")
+
+
+def test_reads_and_logins_continue_after_a_large_deletion_on_full_disks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each deleted key is a row that waits, on all members at once."""
+    monkeypatch.setenv("BACKLOG_BYTES", str(2 << 20))
+    login: dict[str, Any] = {"username": "root", "password": "secret"}
+    with full_stores(tmp_path, 3) as (cluster, disk):
+        first = cluster.members[0]
+        wait_for(partial(is_done, first, methodcaller("auth_enable")), 20, "auth is on")
+        with Client(cluster.endpoints[:1], **login) as client:
+            term = client.status().raft_term
+            wait_for(partial(is_done, first, DELETE_ALL, **login), 20, "the keys go")
+            wait_for(lambda: client.status().raft_term > term, 20, "the leader hands over")
+        wait_for_reads(cluster, **login)
+        assert not is_done(first, DELETE_ALL, **login)
+        wait_for_reads(cluster, **login)
+        (disk / "filler").unlink()
+        wait_for(partial(is_done, first, DELETE_ALL, **login), 20, "writes are taken")
+
+
+def test_a_full_majority_lets_a_new_leader_serve_reads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The member with room has the longest log: writes that the others have left out."""
+    monkeypatch.setenv("BACKLOG_BYTES", str(2 << 20))
+    with full_stores(tmp_path, 2) as (cluster, _):
+        first, _, last = cluster.members
+        wait_for(lambda: not is_done(first, DELETE_ALL), 20, "no further write is taken")
+        last.kill()
+        first.kill()
+        first.start()
+        cluster.members.remove(last)
+        wait_for_reads(cluster)
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from raftkv.api.measures.figures import Figures
 from raftkv.log.segment import sync_directory
+from raftkv.raft.messages import Append
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.step import Replica
 from raftkv.server.disks.backend_hashes import BackendHashes
@@ -17,6 +18,7 @@ from raftkv.server.disks.snapshots.exports import Exports
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import Writers
 from raftkv.server.disks.store_files import StoreFiles
+from raftkv.server.disks.swamp import Swamp
 from raftkv.server.disks.threads import ROW_OVERHEAD_BYTES
 from raftkv.values import Index, Term
 
@@ -49,6 +51,7 @@ class MemberStore:
         self._replica = replica
         self._entries_bytes = 0
         """Of entries that stay in memory because a full disk takes no commit, at the last look."""
+        self._swamp = Swamp()
 
     def watch_space(self) -> None:
         """Count what a full disk keeps in memory beside rows: an entry need not have made any."""
@@ -56,19 +59,23 @@ class MemberStore:
         if self.files.thread.is_out_of_space:
             count, size_bytes = self._replica.measure_applied(self.flushing.durable_index)
             self._entries_bytes = size_bytes + count * ROW_OVERHEAD_BYTES
-
-    @property
-    def takes_entries(self) -> bool:
-        """False while so much waits for space that a follower should fall behind."""
-        return self.files.thread.measure_stuck(self._entries_bytes) <= 1
+        if not self.is_swamped:
+            self._swamp = Swamp()
 
     @property
     def is_swamped(self) -> bool:
-        """Whether twice as much waits for space: a leader should add no more, and hand over.
+        """Whether so much waits for space that no writes should be added; see ``swamp``."""
+        return self.files.thread.is_swamped(self._entries_bytes)
 
-        Followers stop earlier, so a leader among full members does not get here, and stays.
-        """
-        return self.files.thread.measure_stuck(self._entries_bytes) > 2
+    def takes(self, append: Append) -> bool:
+        """Whether this follower takes a leader's entries; otherwise it falls behind."""
+        if not self.is_swamped:
+            return True
+        return self._swamp.takes(append, self._replica.last_index, self._replica.last_term)
+
+    def begins_hand_over(self, now_s: float) -> bool:
+        """Whether this leader should try now to let another one lead: it applies what others pass on."""
+        return self.is_swamped and self._swamp.begins_hand_over(self._entries_bytes, now_s)
 
     def start(self) -> None:
         """Start thread and timer."""

@@ -269,8 +269,8 @@ class FlushThread(_Worker):
         self._copy_to: tuple[Path, Pace, Callable[[bool], None]] | None = None
         self._twin: Twin | None = None
         self._is_twin_unwanted = False
-        self._submitted_bytes = self._begun_bytes = 0
-        """The loop writes the first, this thread the second."""
+        self._submitted_bytes = self._begun_bytes = self._committed_bytes = 0
+        """The loop writes the first, this thread the others."""
         self._has_caught_up = threading.Event()
         self._index = self._find_index()
         self._is_index_wanted = False
@@ -340,9 +340,10 @@ class FlushThread(_Worker):
         """Whether so many rows wait that no writes should be proposed now. A full disk refuses them."""
         return self._excess > 1 and not self.is_out_of_space
 
-    def measure_stuck(self, entries_bytes: int) -> float:
-        """What waits for space, in units of ``BACKLOG_BYTES``: the rows, or else their entries."""
-        return max(self._excess + 1, entries_bytes / BACKLOG_BYTES) if self.is_out_of_space else 0
+    def is_swamped(self, entries_bytes: int) -> bool:
+        """Whether more than ``BACKLOG_BYTES`` wait for space: of rows, or of their entries."""
+        rows_bytes = self._submitted_bytes - self._committed_bytes
+        return self.is_out_of_space and max(rows_bytes, entries_bytes) > BACKLOG_BYTES
 
     def let_catch_up(self) -> None:
         """Leave the interpreter to this thread for a moment, if too many rows of a large store wait.
@@ -438,6 +439,7 @@ class FlushThread(_Worker):
             self._environment.commit()
             self._durations.observe(time.monotonic() - started)
             self._uncommitted.clear()
+            self._committed_bytes = batch.submitted_bytes
         if self._twin is not None:
             self._follow(self._twin, slices, [*indexed, *others], commit=batch.done is not None)
         if batch.done is not None:

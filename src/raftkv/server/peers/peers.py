@@ -52,7 +52,7 @@ class PeersOwner(Protocol):
 
     @property
     def takes_entries(self) -> bool:
-        """False while too many wait in memory for space in the log or the store."""
+        """False while too many wait in memory for space in the log."""
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
@@ -95,6 +95,7 @@ class Peers:
         self.feed = owner.feed
         self._owner = owner
         self._replica = replica
+        self._store = store
         self._known = {member.member_id: member for member in known}
         self._told: dict[MemberId, tuple[str, ...]] = {}
         self._far: set[MemberId] = set()
@@ -228,7 +229,7 @@ class Peers:
             elif type(message) is AppendReply:
                 self._note_append(sender, message.match)
             elif type(message) is Append:
-                if not self._owner.takes_entries:
+                if not (self._owner.takes_entries and self._store.takes(message)):
                     continue  # as if lost; a rejection would have the leader send it again at once
                 self.figures.appends_received.note(time.monotonic(), message.size_bytes)
             elif type(message) in _QUESTIONS and sender in self._links:
