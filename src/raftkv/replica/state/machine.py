@@ -110,6 +110,7 @@ _ACTIONS: Final = {
 }
 """As ``/v2/stats/store`` names them."""
 _SHRINKING: Final = frozenset({MethodV2.DELETE, MethodV2.COMPARE_AND_DELETE})
+_NO_SCRUB: Final = (Index(0), 0)
 
 
 @changeable
@@ -162,8 +163,10 @@ class Machine:
         """See ``StateMachine``."""
         self.counts_v2: dict[tuple[str, bool], int] = {}
         """How often this member carried out a v2 action, by action and success."""
-        self.scrub = (Index(0), 0)
-        """Index and revision of the last wish to read all rows again."""
+        self.scrub = _NO_SCRUB
+        """Index and revision of the last wish to read all rows again. It ends with these rows: the
+        owner may look many entries later, when another history has the same revision.
+        """
         self._index = Index(0)
         self._term = Term(0)
         self._is_answered = True
@@ -204,7 +207,7 @@ class Machine:
         Unless the entries that it spares this member include a copy of another cluster.
         """
         self.history_v2.go_on(other.history_v2, self.tree.index)
-        self.kv, self.feed = other.kv, None
+        self.kv, self.feed, self.scrub = other.kv, None, _NO_SCRUB
         self.tree = other.tree
         is_other_history = has_broken_off(self.standby, other.standby)
         if is_other_history:
@@ -605,7 +608,7 @@ class Machine:
         """Begin an empty key space, without leases; nobody may watch the new one as the old."""
         self.stranded = [*(self.stranded or ()), *self.hub.take_all(self.kv.revision)]
         self.end_leases(list(self.lessor.leases), is_forced=True)
-        self.kv, self.feed = KeyValueStore(NoRows()), None
+        self.kv, self.feed, self.scrub = KeyValueStore(NoRows()), None, _NO_SCRUB
         self.kv.use_leases(self.lessor)
         self._rows = []
         self.is_emptied = True

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from etcdwire import messages as m
@@ -60,8 +62,8 @@ class Member:
     def rows(self, after: int) -> list[Row]:
         return list(self.machine.kv.history(after + 1))
 
-    def hash(self) -> int:
-        work = KeyValueHash(self.machine.kv, 0)
+    def hash(self, revision: int = 0) -> int:
+        work = KeyValueHash(self.machine.kv, revision)
         while not work.step():
             pass
         return work.value
@@ -75,9 +77,9 @@ def delete(key: bytes) -> bytes:
     return bytes((CommandKind.DELETE_RANGE,)) + encode(m.DeleteRangeRequest(key))
 
 
-def following(primary: Member) -> Member:
-    """A standby that has a copy."""
-    standby = Member()
+def following(primary: Member, standby: Member | None = None) -> Member:
+    """A standby that has a copy; a new one, unless it is given."""
+    standby = standby or Member()
     standby.do(StandbyOp.BEGIN, other="http://p:2379", source_id=7)
     number = standby.machine.standby.number
     rows = primary.rows(0)
@@ -294,6 +296,33 @@ def test_watches_end_on_a_member_that_got_the_other_history_as_a_snapshot() -> N
             assert isinstance(result, tuple), (op, result)
         lagging.machine.replace(other.machine)
         assert (lagging.machine.stranded is not None) == is_over, steps
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_scrub_reads_the_rows_that_it_was_asked_of_or_none(seed: int) -> None:
+    """A member that catches up begins it many entries later; for other rows it would be stopped."""
+    chance, primary = random.Random(seed), Member()
+    standby = following(primary)
+    expected: dict[int, int] = {}
+    for _ in range(30):
+        step = chance.choice(("write", "write", "scrub", "copy", "snapshot"))
+        if step == "scrub":
+            standby.apply(bytes((CommandKind.SCRUB,)))
+            assert standby.machine.scrub[0] == standby.index
+            expected[standby.index] = standby.hash()
+        elif step == "write":
+            primary.put(b"a", chance.randbytes(4))
+            repeat(standby, primary, standby.machine.kv.revision)
+        else:  # the primary was restored, and has gone on from there
+            primary = Member()
+            for _ in range(chance.randrange(8)):
+                primary.put(b"a", chance.randbytes(4))
+            if step == "copy":
+                following(primary, standby)
+            else:
+                standby.machine.replace(following(primary).machine)
+        index, revision = standby.machine.scrub
+        assert not index or standby.hash(revision) == expected[index]
 
 
 def test_watches_go_on_through_a_snapshot_of_the_same_history() -> None:
