@@ -359,6 +359,11 @@ def is_done(member: Process, call: Callable[[Client], object], **login: Any) -> 
     return False
 
 
+def read_commit_index(member: Process) -> int:
+    with Client([member.client_url]) as client:
+        return client.status().raft_index
+
+
 def wait_for_reads(cluster: Cluster, **login: Any) -> None:
     for member in cluster.members:
         reads = partial(is_done, member, methodcaller("get", b"k"), **login)
@@ -391,8 +396,9 @@ def test_a_full_majority_lets_a_new_leader_serve_reads(
     """The member with room has the longest log: writes that the others have left out."""
     monkeypatch.setenv("BACKLOG_BYTES", str(2 << 20))
     with full_stores(tmp_path, 2) as (cluster, _):
-        first, _, last = cluster.members
+        first, *full = cluster.members
         wait_for(lambda: not is_done(first, DELETE_ALL), 20, "no further write is taken")
+        last = min(full, key=read_commit_index)  # it may have fallen behind the other one
         last.kill()
         first.kill()
         first.start()
