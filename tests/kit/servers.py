@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kvclient import Client
+from kvclient import Client, RequestError
 from raftkv.replica.members.levels import USUAL_LEVEL
 from tests.kit.waiting import wait_for
 
@@ -271,7 +271,11 @@ class Cluster:
                     urls = next(one.client_urls for one in known if one.member_id == leader)
                     if urls:  # it says where it serves shortly after its start
                         with self.client(urls) as client:
-                            client.move_leader(own_id)
+                            try:
+                                client.move_leader(own_id)
+                            except RequestError as error:  # an election may have come between
+                                if "not leader" not in str(error):
+                                    raise
                 return leader == own_id
 
             wait_for(leads, START_TIMEOUT_S, f"{member.name} leads")

@@ -131,18 +131,17 @@ def test_a_full_disk_needs_a_disk_of_its_own(harbour: jubilant.Juju) -> None:
 
 
 def test_a_slow_disk_syncs_slowly(harbour: jubilant.Juju) -> None:
-    write = "dd if=/dev/zero of=/var/lib/juju/storage/hold/0/slow bs=4k count=8 oflag=dsync 2>/dev/null"
+    write = "dd if=/dev/zero of=/var/lib/juju/storage/hold/0/slow bs=4k oflag=dsync 2>/dev/null"
 
-    def seconds() -> float:
+    def seconds(writes: int) -> float:
         began = time.monotonic()
-        inside(harbour, "barge/0", write)
+        inside(harbour, "barge/0", f"{write} count={writes}")
         return time.monotonic() - began
 
-    assert seconds() < 1
     do_or_skip(harbour, "slow-disk", "barge/0", "--iops=4")
-    assert seconds() > 1.5
+    assert seconds(8) > 1.5
     harbour.cli("fault", "heal", "barge/0")
-    assert seconds() < 1
+    assert seconds(200) < 200 / 4 / 2, "the limit is gone"
 
 
 def test_a_clock_that_is_wrong(harbour: jubilant.Juju) -> None:
