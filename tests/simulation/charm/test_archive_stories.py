@@ -61,6 +61,7 @@ class Story:
         self.histories = {self.history: self.rows}
         self.had: dict[int, list[Row]] = {}
         """What the cluster had when a second began."""
+        self.history_at: dict[int, str] = {}
         self.is_clock_right = seed % 2 == 0
         self.snapshots: dict[str, list[Row]] = {}
         self.homes = homes
@@ -103,14 +104,28 @@ class Story:
         self.store.made[name] = format_time(self.second)
         self.snapshots[name] = list(self.rows)
 
-    def rebuild(self) -> None:
-        """The survivor has applied less than it has, or does not tell. Its archiver catches up."""
+    def rebuild_unheard(self) -> None:
+        """The bucket is away from one rebuild to another one."""
+        for _ in range(self.rng.randrange(1, 3)):
+            self.begin_branch()
+            self.tick()
+            self.make_segment()
+            self.tick()
+        self.rebuild()
+
+    def begin_branch(self) -> int:
+        """The survivor has applied less than it has, or does not tell; return how many rows it has."""
         count = self.rng.choice((len(self.rows), self.rng.randrange(len(self.rows) + 1)))
         self.rows = self.rows[:count]
         shared = self.rng.choice((0, count + 1, count + 1, self.rng.randrange(count + 2)))
         behind_s = 0 if self.is_clock_right else self.rng.choice((0, 99))
         self.branch = make_branch(self.branch, self.second - behind_s, shared)
         self.histories[self.history] = self.rows
+        return count
+
+    def rebuild(self) -> None:
+        """The archiver of the survivor catches up."""
+        count = self.begin_branch()
         assert self.archive.begin(self.history)
         end = find_end(self.archive.list_segments(self.history))
         if 0 < end <= count:
@@ -130,6 +145,7 @@ class Story:
     def tick(self) -> None:
         self.second += 1
         self.had[self.second] = list(self.rows)
+        self.history_at[self.second] = self.history
 
     def come_back(self) -> None:
         while self.away:
@@ -186,6 +202,7 @@ class Story:
     def check_time(self, second: int, folder: Path) -> None:
         """A restore gives what the cluster had, or refuses."""
         for number, found in enumerate(self.archive.list_restorable(second=second)):
+            assert found.history == self.history_at[second] or not found.is_end_known
             if found.base.made_at < format_time(second) and self.archive.has_key(found):
                 changes = folder / str(number)
                 changes.mkdir(parents=True)
@@ -202,8 +219,8 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
-    steps += (story.lose_leader, story.come_back, story.join)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1), k=STEPS):
+    steps += (story.lose_leader, story.come_back, story.join, story.rebuild_unheard)
+    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1, 0.5), k=STEPS):
         story.tick()
         step()
     for second in story.had if story.is_clock_right else ():

@@ -356,10 +356,11 @@ def test_a_revision_from_before_a_restore_of_etcd_is_not_taken_for_the_present_o
     state, bag = replace(state, config={"engine": "etcd"}), state.get_relations("cluster")[0]
     bag.local_app_data["claim"] = bag.local_app_data["claim"].replace("raftkv", "etcd")
     b.engine.store = place_in(state, store)
-    with pytest.raises(testing.ActionFailed, match="see the result restorable"):
-        act(b, state, "restore", revision=12)
+    for words in ({}, {"time": format_time(NOON + 99)}):
+        with pytest.raises(testing.ActionFailed, match="see the result restorable"):
+            act(b, state, "restore", revision=12, **words)
     listed = act(b, state, "list-snapshots")["restorable"]
-    act(b, state, "verify-snapshot", revision=12, id=listed.partition("needs id=")[2])
+    act(b, state, "verify-snapshot", revision=12, id=listed.partition("needs id=")[2], **words)
     assert b.engine.replayed[1] == ["--to-revision=12"]
     bag.local_app_data["cluster-id"] = "1"
     assert "needs id=" not in act(b, state, "list-snapshots")["restorable"]
@@ -418,6 +419,32 @@ def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, s
     b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match=r"name that revision.*keep time= beside"):
         act(b, state, "restore", time=format_time(NOON + second))
+
+
+def test_a_time_in_a_branch_that_the_bucket_never_knew_names_no_other_history(bench, store):
+    """Three rebuilds while it was away: only the name of the last one tells of the second."""
+    b, state = related(bench)
+    branch = ""
+    for second in (40, 50, 60):
+        branch = make_branch(branch, NOON + second, 10)
+    ArchiveStore(store, "app").begin(name_history(1, branch))
+    b.engine.store = place_in(state, store)
+    named = {"id": min(b.engine.store.places)}
+    for second, words in ((45, {}), (55, {}), (55, named)):
+        with pytest.raises(testing.ActionFailed, match="see the result restorable"):
+            act(b, state, "restore", revision=12, time=format_time(NOON + second), **words)
+    act(b, state, "restore", revision=12, time=format_time(NOON + 35), **named)
+
+
+def test_a_snapshot_from_after_a_rebuild_does_not_answer_for_a_time_before_it(bench, store):
+    b, state = related(bench)
+    name = "app/etcd-snapshot-4.tar.gz"
+    store.objects[name], store.places[name] = b"", f"{rebuild(store, 15, (16, 25))}/15/15"
+    b.engine.store = place_in(state, store)
+    name = max(b.engine.store.places)
+    b.engine.store.made[name] = format_time(NOON + 61)
+    with pytest.raises(testing.ActionFailed, match="see the result restorable"):
+        act(b, state, "restore", revision=20, time=format_time(NOON + 25), id=name)
 
 
 @pytest.mark.parametrize("is_named", [False, True])

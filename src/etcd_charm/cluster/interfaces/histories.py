@@ -65,10 +65,24 @@ def list_shared(name: str, known: Collection[str]) -> dict[str, int]:
 
 
 def find_end_s(name: str, known: Collection[str]) -> int:
-    """Return when the cluster went on with another history; 0 if it has not."""
+    """Return by when the cluster went on with another history; 0 if it has not.
+
+    A branch that no archiver has made known shows only as the parent of the next one.
+    """
     own = parse_history(name)
     if own is None or own.aside_s:
         return own.aside_s if own else 0
+    begins = (second for one in _list_later(own, known) for second in (one.parent_s, one.begun_s))
+    return min((second for second in begins if second > own.begun_s), default=0)
+
+
+def is_end_known(name: str, known: Collection[str]) -> bool:
+    """Whether no unknown branch may have followed a history earlier than `find_end_s` says."""
+    own = parse_history(name)
+    later = _list_later(own, known) if own and not own.aside_s else []
+    return not (own and later) or any(one.parent_s == own.begun_s for one in later)
+
+
+def _list_later(own: History, known: Collection[str]) -> list[History]:
     others = filter(None, map(parse_history, known))
-    begins = (one.begun_s for one in others if one.cluster == own.cluster)
-    return min((begun_s for begun_s in begins if begun_s > own.begun_s), default=0)
+    return [one for one in others if one.cluster == own.cluster and one.begun_s > own.begun_s]

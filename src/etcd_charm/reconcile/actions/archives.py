@@ -71,10 +71,16 @@ class Past:
 
     def _find_reuse(self, one: "Restorable") -> str:
         """Return after what a history's revisions may have been used again; empty if after nothing."""
-        if one.ended_s:
-            return "rebuild"
+        return "rebuild" if one.ended_s else "restore" if self._is_replaced(one) else ""
+
+    def _is_replaced(self, one: "Restorable") -> bool:
+        """Whether a history is of a former cluster, whose revisions the present one may have again."""
         own, present = parse_history(one.history), read_reusing_cluster(self._charm)
-        return "restore" if own and present not in (None, own.cluster) else ""
+        return own is not None and present not in (None, own.cluster)
+
+    def _needs_id(self, one: "Restorable", second: int) -> bool:
+        """Whether a revision may mean another history. A time tells, if the bucket knows their ends."""
+        return self._is_replaced(one) or (not one.is_end_known if second else bool(one.ended_s))
 
     @contextmanager
     def find_source(self, event: ops.ActionEvent) -> Iterator[Path]:
@@ -93,8 +99,8 @@ class Past:
         is_own = find_folder(snapshot_id) in ("", choose_folder(self._charm))
         branch = read_branch(self._charm) if is_own else ""
         found = archive.list_restorable(self._kept, snapshot_id, branch, second)
-        if not (second or snapshot_id):
-            found = [one for one in found if not self._find_reuse(one)]
+        if revision and not snapshot_id:
+            found = [one for one in found if not self._needs_id(one, second)]
         chosen = _choose(archive, found, snapshot_id, second, revision)
         if revision:
             second = 0  # it has chosen the history
@@ -115,7 +121,8 @@ class Past:
                 later = self._workload.replay_changes(source, changes, [until])
             except NeedsOperator as need:
                 if second and (self._find_reuse(chosen) or chosen.history != chosen.base.history):
-                    raise NeedsOperator(f"{need}; {KEEP_TIME}") from need
+                    more = f" and id={chosen.base.snapshot_id}" * self._needs_id(chosen, second)
+                    raise NeedsOperator(f"{need}; {KEEP_TIME}{more}") from need
                 raise
             yield later
 

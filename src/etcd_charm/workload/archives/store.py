@@ -17,6 +17,7 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED
 from etcd_charm.cluster.interfaces.histories import (
     find_end_s,
+    is_end_known,
     list_shared,
     name_history,
     parse_history,
@@ -96,7 +97,9 @@ class Restorable:
     base: Base
     history: str
     ended_s: int
-    """When the cluster went on with another one; 0 if it has not."""
+    """By when the cluster went on with another one; 0 if it has not."""
+    is_end_known: bool
+    """If not, it may have done so earlier."""
     chain: tuple[Span, ...]
     segments: Mapping[Span, str]
     """Their names, as they were listed. One that is joined stays until the next join."""
@@ -109,10 +112,14 @@ class Restorable:
     def was_present_at(self, second: int) -> bool:
         """Whether the cluster had this history when a second began.
 
-        A later one does not show what was lost before it began: it has no change for that time.
+        A later one does not show what was lost before it began: it has no change for that time. It had
+        begun when a snapshot was taken in it, whatever the clock of its rebuild said.
         """
         own = parse_history(self.history)
-        has_begun = self.history == self.base.history or (own is not None and own.begun_s < second)
+        has_snapshot = self.history == self.base.history and self.base.made_at < format_time(
+            second
+        )
+        has_begun = has_snapshot or (own is not None and own.begun_s < second)
         return has_begun and (not self.ended_s or second <= self.ended_s)
 
 
@@ -246,8 +253,16 @@ class ArchiveStore:
             history: _gather_segments(history, folders)
             for history in sorted(folders, key=lambda history: ends[history] or math.inf)
         }
+        known = {history: is_end_known(history, folders) for history in folders}
         return [
-            Restorable(base, history, ends[history], tuple(find_chain(own, base.revision)), own)
+            Restorable(
+                base,
+                history,
+                ends[history],
+                known[history],
+                tuple(find_chain(own, base.revision)),
+                own,
+            )
             for base in bases
             for history, own in segments.items()
             if base.is_part_of(history, folders)
