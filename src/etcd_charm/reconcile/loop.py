@@ -124,8 +124,8 @@ class Reconciler:
     def _await_operator(self, reason: str) -> status.Report:
         """Say what keeps this unit from all work, and keep no other member stopped meanwhile.
 
-        Its member may serve all the same: peers still learn of its disk, and a leader still says how
-        the cluster is.
+        Its member may serve all the same: peers still learn of its disk, and a leader still archives
+        and says how the cluster is.
         """
         self._workload.schedule_wake(self.unit, MACHINE_S, reason)
         with contextlib.suppress(Retry, OSError):
@@ -138,6 +138,8 @@ class Reconciler:
                 if facts.restore is None:
                     facts = look_at_bucket(self._charm, self._workload, facts)
                     self._report_on(facts, decide(facts))
+                    if not facts.is_dying:
+                        keep_archiver(self._charm, self._workload, facts)
         return status.Report(status.Level.BLOCKED, reason)
 
     def withdraw_restore(self, reason: str) -> bool:

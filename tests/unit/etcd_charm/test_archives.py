@@ -5,6 +5,7 @@ import sys
 from dataclasses import replace
 from types import SimpleNamespace
 
+import ops
 import pytest
 from ops import testing
 
@@ -80,6 +81,22 @@ def test_the_leader_archives_and_one_from_before_brings_the_rest(bench):
     state = change(replace(state, leader=True), config={"archive-age": 0})
     b.run(b.context.on.config_changed(), state)
     assert b.engine.archiving is None
+
+
+def test_a_unit_that_is_blocked_archives_while_it_leads(bench, monkeypatch):
+    """Its member serves, so nothing else would say that nobody archives."""
+
+    def refuse(*_):
+        raise ops.ModelError('ERROR cannot open 3379/tcp: conflicts with "k8s/0"')
+
+    b, state = related(bench)
+    monkeypatch.setattr("ops.model.Unit.open_port", refuse)
+    b.engine.archiving = None
+    state = b.run(b.context.on.leader_elected(), change(state, config={"port": 3379}))
+    assert isinstance(state.unit_status, testing.BlockedStatus)
+    assert b.engine.archiving, state.app_status
+    b.run(b.context.on.update_status(), replace(state, leader=False))
+    assert not b.engine.archiving.collects
 
 
 @pytest.mark.parametrize(
