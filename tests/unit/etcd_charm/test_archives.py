@@ -11,14 +11,16 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
-from etcd_charm.cluster.interfaces.buckets import format_place
+from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
+from etcd_charm.workload.archives import service
 from etcd_charm.workload.archives.service import replay
 from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
-from etcd_charm.workload.engines.interface import ArchiveReport
+from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
+from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
 from etcdwire.changes.segments import (
@@ -36,6 +38,7 @@ from tests.unit.etcd_charm.fake_engine import FakeStore
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
 from tests.unit.etcd_charm.test_operations import silence
 from tests.unit.etcd_charm.test_reconcile_hooks import change
+from tests.unit.etcd_charm.test_workload_files import note_commands
 
 KEY = "a phrase of some length"
 NOON = parse_time("2026-01-02 12:00:00")
@@ -81,6 +84,42 @@ def test_the_leader_archives_and_one_from_before_brings_the_rest(bench):
     state = change(replace(state, leader=True), config={"archive-age": 0})
     b.run(b.context.on.config_changed(), state)
     assert b.engine.archiving is None
+
+
+ORDER = Archiving(Bucket("b", "a", "s"), "app", "", 10, 7, ("https://10.0.0.1:2379",))
+
+
+@pytest.mark.parametrize("last", ["daemon-reload", "enable", "restart"])
+def test_the_archiver_gets_the_order_of_a_hook_that_was_cut_short(last, tmp_path, monkeypatch):
+    """Without it, one that had brought its rest would never take changes again."""
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    commands, run = note_commands(paths, "multi-user.target")
+    monkeypatch.setattr(host, "run_program", run)
+    ended = replace(ORDER, collects=False)
+    service.keep(paths, "etcd/0", ended)
+
+    def fail(words):
+        if last in words:
+            raise host.ProgramFailed("systemctl: timed out")
+        return run(words)
+
+    monkeypatch.setattr(host, "run_program", fail)
+    with pytest.raises(host.ProgramFailed):
+        service.keep(paths, "etcd/0", ORDER)
+    monkeypatch.setattr(host, "run_program", run)
+    for restarts in (1, 0):
+        commands.clear()
+        service.keep(paths, "etcd/0", ORDER)
+        assert sum("restart" in words for words in commands) == restarts
+
+
+@pytest.mark.parametrize(("collects", "when"), [(True, "always"), (False, "on-failure")])
+def test_an_archiver_that_a_signal_ends_starts_again(collects, when, tmp_path, monkeypatch):
+    """It ends well on SIGTERM, which programs that free memory send, too."""
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    monkeypatch.setattr(host, "run_program", note_commands(paths, "multi-user.target")[1])
+    service.keep(paths, "etcd/0", replace(ORDER, collects=collects))
+    assert f"Restart={when}\n" in paths.find_unit_file(service.SERVICE).read_text()
 
 
 def test_a_unit_that_is_blocked_archives_while_it_leads(bench, monkeypatch):

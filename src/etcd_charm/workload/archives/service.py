@@ -28,6 +28,8 @@ from etcdwire.changes.segments import SUFFIX
 
 SERVICE: Final = "etcd-archive"
 ORDER: Final = "order.json"
+STARTED: Final = "started"
+"""Names the order that the service was started with: a hook may end between the two."""
 REPORT: Final = "report.json"
 SPOOL: Final = "changes"
 """A folder for each history."""
@@ -53,16 +55,20 @@ def read_report(home: Path) -> ArchiveReport:
 
 def keep(paths: Paths, unit: str, wanted: Archiving) -> None:
     """Have the service do what is wanted; it restarts when that, its certificate or its code changes."""
-    order = asdict(wanted) | {"reads": _hash_files(paths)}
+    order = json.dumps(asdict(wanted) | {"reads": _hash_files(paths)})
+    text, started = _render(paths, unit, collects=wanted.collects), paths.archive / STARTED
+    digest = hashlib.sha256(f"{order}{text}".encode()).hexdigest()
     host.ensure_directory(paths.archive, mode=0o700)
-    changed = host.write_file(paths.archive / ORDER, json.dumps(order), mode=0o600)
+    changed = host.write_file(paths.archive / ORDER, order, mode=0o600)
     file = paths.find_unit_file(SERVICE)
-    changed |= host.write_file(file, _render(paths, unit), mode=0o644)
+    changed |= host.write_file(file, text, mode=0o644)
+    changed |= not started.is_file() or started.read_text() != digest
     if not changed and is_enabled(file, "multi-user.target"):
         return
     reload_units()
-    host.run_program(["systemctl", "enable", "--quiet", SERVICE])
+    host.run_program(["systemctl", "enable", "--quiet", file.name])
     host.run_program(["systemctl", "restart", "--no-block", SERVICE])
+    host.write_file(started, digest, mode=0o600)
 
 
 def end(paths: Paths, unit: str, *, brings_rest: bool) -> None:
@@ -93,7 +99,9 @@ def _hash_files(paths: Paths) -> str:
     return digest.hexdigest()
 
 
-def _render(paths: Paths, unit: str) -> str:
+def _render(paths: Paths, unit: str, *, collects: bool) -> str:
+    """Return the unit file. One that collects ends well only on a signal, which may be anybody's."""
+    restart = "always" if collects else "on-failure"
     own = [path for path in sys.path if Path(path).is_relative_to(paths.charm)]
     words = [sys.executable, "-S", "-m", "etcd_charm.workload.archiver", str(paths.charm)]
     command = " ".join(host.quote_for_systemd(word) for word in (*words, unit))
@@ -101,7 +109,7 @@ def _render(paths: Paths, unit: str) -> str:
     return (
         f"[Unit]\nDescription=Archives the changes of the cluster for unit {unit}\n"
         f"After=network-online.target\n\n[Service]\nExecStart={command}\nEnvironment={path}\n"
-        "Restart=on-failure\nRestartSec=10\nNice=10\nNoNewPrivileges=true\n\n"
+        f"Restart={restart}\nRestartSec=10\nNice=10\nNoNewPrivileges=true\n\n"
         "[Install]\nWantedBy=multi-user.target\n"
     )
 
