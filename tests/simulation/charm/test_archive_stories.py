@@ -62,6 +62,8 @@ class Story:
         self.had: dict[int, list[Row]] = {}
         """What the cluster had when a second began."""
         self.history_at: dict[int, str] = {}
+        self.strayed: set[str] = set()
+        """Histories whose folders end with changes of the next one."""
         self.is_clock_right = seed % 2 == 0
         self.snapshots: dict[str, list[Row]] = {}
         self.homes = homes
@@ -173,6 +175,24 @@ class Story:
         after = self.archive.list_continued()
         assert [one.last_revision for one in after] == [one.last_revision for one in before]
 
+    def miss_rebuild(self) -> None:
+        """The leader's machine goes on with the rebuilt cluster; it never saw what was lost."""
+        history, count = self.history, len(self.rows)
+        if find_end(self.archive.list_segments(history)) != count + 1:
+            return
+        self.make_segment()
+        self.tick()
+        self.tick()
+        self.rows = self.rows[:count]
+        self.branch = make_branch(self.branch, self.second, count + 1)
+        self.histories[self.history] = self.rows
+        assert self.archive.begin(self.history)
+        self.tick()
+        segment = self.make_segment()
+        for one in (history, self.history):
+            self.archive.put(one, *segment)
+        self.strayed.add(history)
+
     def change_key(self) -> None:
         self.has_changed_key = True
         self.key = self.rng.choice(("", f"the phrase of {self.second}"))
@@ -212,6 +232,11 @@ class Story:
                     if not found.base.is_state_at(second, changes):
                         revision = History(changes, revision).find_revision(second)
                     assert self.histories[found.history][: revision - 1] == self.had[second]
+                with suppress(ArchiveError, NeedsOperator):
+                    revision = len(self.had[second]) + 1
+                    self.archive.fetch(found, changes, revision=revision, second=second)
+                    rows = list(History(changes, found.base.revision).rows(revision))
+                    assert set(rows) <= set(self.histories[found.history])
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -220,7 +245,8 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
     steps += (story.lose_leader, story.come_back, story.join, story.rebuild_unheard)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1, 0.5), k=STEPS):
+    steps += (story.miss_rebuild,)
+    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1, 0.5, 0.5), k=STEPS):
         story.tick()
         step()
     for second in story.had if story.is_clock_right else ():
@@ -228,7 +254,7 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     story.come_back()
     story.join()
     for number, found in enumerate(story.archive.list_restorable()):
-        if story.archive.has_key(found):
+        if story.archive.has_key(found) and found.history not in story.strayed:
             story.check(found, tmp_path / str(number))
 
 

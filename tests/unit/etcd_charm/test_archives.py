@@ -492,6 +492,18 @@ def test_a_time_in_a_branch_that_the_bucket_never_knew_names_no_other_history(be
     act(b, state, "restore", revision=12, time=format_time(NOON + 35), **named)
 
 
+@pytest.mark.parametrize("spans", [[(31, 70)], [(31, 60), (61, 70)]])
+def test_a_former_history_has_no_changes_from_after_its_end(bench, store, spans):
+    """A machine that missed the rebuild takes them from the rebuilt cluster, until it finds that out."""
+    b, state = related(bench)
+    rebuild(store, 30, (31, 70))
+    for span in spans:
+        ArchiveStore(store, "app").put("1", name_segment(*span), make_segment(*span))
+    b.engine.store = place_in(state, store)
+    act(b, state, "restore", revision=65, time=format_time(NOON + 50))
+    assert b.engine.replayed[0][-1] == name_segment(31, 60), "the replay says where that ends"
+
+
 def test_a_snapshot_from_after_a_rebuild_does_not_answer_for_a_time_before_it(bench, store):
     b, state = related(bench)
     name = "app/etcd-snapshot-4.tar.gz"

@@ -102,8 +102,6 @@ class Past:
         if revision and not snapshot_id:
             found = [one for one in found if not self._needs_id(one, second)]
         chosen = _choose(archive, found, snapshot_id, second, revision)
-        if revision:
-            second = 0  # it has chosen the history
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
             changes.mkdir()
@@ -114,7 +112,9 @@ class Past:
                 key = read_snapshot_key(self._charm)
                 self._workload.open_store(bucket).get(chosen.base.snapshot_id, stream, key)
             archive.fetch(chosen, changes, revision=revision, second=second)
-            if second and chosen.base.is_state_at(second, changes):
+            if revision:
+                second = 0  # it has chosen the history
+            elif chosen.base.is_state_at(second, changes):
                 revision = chosen.base.revision
             until = f"--to-revision={revision}" if revision else f"--to-time={format_time(second)}"
             try:

@@ -9,7 +9,7 @@ import math
 import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import zip_longest
+from itertools import takewhile, zip_longest
 from pathlib import Path
 from typing import Final
 
@@ -347,7 +347,10 @@ class ArchiveStore:
     def fetch(
         self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
     ) -> None:
-        """Write segments to a folder, up to one that reaches a revision or a second, or all.
+        """Write segments to a folder, up to one that reaches a revision, or else a second, or all.
+
+        With a second, what was seen after the end of the history is left out: an archiver that missed a
+        rebuild has taken it from the next one.
 
         The archiver goes on meanwhile: a segment may be gone that was there, and a joined one has it.
 
@@ -366,9 +369,13 @@ class ArchiveStore:
                     del names[0]  # the snapshot has its changes, and a newer key
                 for name, data in self._objects.read_all(names):
                     header, opened = self._open_until(name, data, lasts[name])
-                    with open_sparing(target / name_segment(header.first, header.last)) as file:
-                        file.write(opened)
-                    if 0 < revision <= header.last or 0 < second <= header.last_second:
+                    if second and 0 < found.ended_s < header.last_second:
+                        if last := _find_last_seen(name, opened, found.ended_s):
+                            _keep(target, *self._open_until(name, data, last))
+                        return
+                    _keep(target, header, opened)
+                    has_second = not revision and 0 < second <= header.last_second
+                    if has_second or 0 < revision <= header.last:
                         return
                     reached = header.last
             except NeedsOperator:
@@ -422,6 +429,21 @@ class ArchiveStore:
             with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
                 return _read_changes(self._open(name, data), Span(revision, revision))
         return []
+
+
+def _keep(folder: Path, header: Header, segment: bytes) -> None:
+    with open_sparing(folder / name_segment(header.first, header.last)) as file:
+        file.write(segment)
+
+
+def _find_last_seen(name: str, segment: bytes, second: int) -> int:
+    """Return up to which revision all of a segment was seen by the end of a second; 0 if nothing was."""
+    try:
+        moments = decode_segment(segment).moments
+    except SegmentError as error:
+        raise NeedsOperator(f"{name} {error}") from error
+    seen = takewhile(lambda moment: moment.second <= second, moments)
+    return max((moment.revision for moment in seen), default=0)
 
 
 def _is_within(one: Restorable, later: Restorable) -> bool:
