@@ -24,6 +24,7 @@ Grammar: one command per line, ``#`` begins a comment.
 ``keep N``                           N's files keep trimmed entries as long as they are needed
 ``snapshot A>B [lost]``              end a wanted transfer of the state
 ``crash N`` / ``restart N``          lose all that is not on disk / start again
+``force N``                          start N, which is down, as a cluster of its own
 ``stabilize``                        deliver and sync until nothing moves
 ``status`` / ``log N`` / ``members N`` print
 ==================================== =======================================================
@@ -58,6 +59,7 @@ from raftkv.replica.inputs import (
     Tick,
     TransferLeadership,
 )
+from raftkv.replica.members.forcing import force_alone
 from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_state
 from raftkv.replica.step import Replica
 from raftkv.values import (
@@ -264,6 +266,9 @@ class ScriptedCluster:
     def do_restart(self, number: str) -> None:
         self._start(self.members[int(number)])
 
+    def do_force(self, number: str) -> None:
+        self._start(self.members[int(number)], is_forced=True)
+
     def do_stabilize(self) -> None:
         for _ in range(200):
             for member in self.members.values():
@@ -310,7 +315,7 @@ class ScriptedCluster:
         assert replica is not None
         return replica
 
-    def _start(self, member: ScriptedMember) -> None:
+    def _start(self, member: ScriptedMember, *, is_forced: bool = False) -> None:
         member.incarnation += 1
         index, term, state, commands = member.backend
         member.machine = Journal()
@@ -328,6 +333,10 @@ class ScriptedCluster:
             Term(term),
             state,
         )
+        if is_forced:
+            forced = force_alone(boot)
+            log.write(Persist(0, forced.hard_state, forced.entries, None, True, forced.reset_to))
+            boot = forced.boot
         member.replica = Replica(self.settings, boot, member.machine, member.member_id)
 
     def _deliver(self, sender: int, to: int, message: Message) -> None:

@@ -13,6 +13,8 @@ higher           Vote, PreVote, leader is alive ignored: a member that was cut o
 higher           PreVote                        answered, own term stays
 higher           PreVoteReply, granted          counted, own term stays (it names the asked one)
 higher           any other                      own term rises, this member follows
+far lower        any                            ignored: its sender is from before a forced
+                                                start, and must not learn the term
 lower            Append, Heartbeat, ...         StaleTerm: the old leader steps down
 lower            PreVote                        refused with the own term
 lower            any other                      ignored
@@ -54,6 +56,8 @@ from raftkv.raft.roles.leader import Leader
 from raftkv.raft.settings import RaftSettings
 from raftkv.values import NO_MEMBER, HardState, Index, MemberId, Term
 
+FORCED_TERMS = 1_000_000
+"""A forced start skips so many terms; no cluster has half as many elections while a member is away."""
 _VOTE_REQUESTS = frozenset({Vote, PreVote})
 _FROM_LEADER = frozenset({Append, Commit, Heartbeat, Snapshot})
 
@@ -246,6 +250,8 @@ class RaftCore:
                 return term == state.term + 1
             self._follow(term, sender if kind in _FROM_LEADER else NO_MEMBER)
             return kind is not StaleTerm
+        if state.term - term > FORCED_TERMS // 2:
+            return False
         if kind in _FROM_LEADER:
             state.outputs.send(sender, StaleTerm(Term(state.term)))
         elif kind is PreVote:

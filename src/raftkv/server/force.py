@@ -18,7 +18,7 @@ _LOG: Final = logging.getLogger("raftkv")
 
 
 def force(opened: Opened, context: ssl.SSLContext | None) -> None:
-    """Make the opened member the only one of its cluster; nothing to do when it is.
+    """Make the opened member the only one of its cluster.
 
     Asked of a member whose cluster lives, it would split the cluster in two: so it is refused
     while a majority of the voters answers. Who is merely stopped cannot be seen: that the others
@@ -44,14 +44,12 @@ def force(opened: Opened, context: ssl.SSLContext | None) -> None:
         forced = force_alone(boot)
     except NotForceableError as error:
         raise ConfigError(f"--force-new-cluster: {error}: start another member with it") from None
-    if forced is None:
-        _LOG.info("--force-new-cluster: this member is alone already")
-        return
     opened.wal.write([forced])
     opened.wal.sync()
     opened.boot = forced.boot
     names = ", ".join(f"{member.member_id:x} {member.name}" for member in forced.removed)
-    _LOG.warning("--force-new-cluster: removed %s; take the flag away now", names)
+    done = f"removed {names}" if names else "this member is alone already"
+    _LOG.warning("--force-new-cluster: %s; take the flag away now", done)
 
 
 def _answers(member: Member, cluster_id: ClusterId, context: ssl.SSLContext | None) -> bool:

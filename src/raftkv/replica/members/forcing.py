@@ -4,8 +4,9 @@ Unlike etcd's ``--force-new-cluster`` nothing is cut off the log: an entry that 
 may have been committed by a majority that is gone, and clients that got an acknowledgement must find it. What was
 never acknowledged may appear too, as after any crash.
 
-Removals of the others are appended and declared committed, under a term above everything that this
-member has seen. From then on it is the only voter, and the removed ids can never come back.
+Removals of the others are appended and declared committed. From then on it is the only voter, and the
+removed ids can never come back. But the cluster may have had later terms and members than this one knows.
+So the term is raised far above all of them, and what such a member sends is ignored (``raft.core``).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import sys
 from dataclasses import replace
 
 from etcdwire.data_classes import frozen
+from raftkv.raft.core import FORCED_TERMS
 from raftkv.raft.log_view import LogView
 from raftkv.replica.booting import view_log
 from raftkv.replica.codecs.batch import decode_commands, decode_header, encode_batch
@@ -84,8 +86,8 @@ def _list_others(boot: Boot, membership: Membership) -> tuple[Member, ...]:
     return tuple(m for i, m in sorted(membership.members.items()) if i != boot.member_id)
 
 
-def force_alone(boot: Boot) -> Forced | None:
-    """Return what makes this member the only one; None when it is alone already.
+def force_alone(boot: Boot) -> Forced:
+    """Return what makes this member the only one. If it is alone, that may be a backup's word.
 
     Raises:
         NotForceableError: the member itself does not belong to its cluster any more.
@@ -98,12 +100,10 @@ def force_alone(boot: Boot) -> Forced | None:
     others = _list_others(boot, membership)
     # The last removal may be in the log already, and lack only its commit.
     removed = others or _list_others(boot, _read_membership(boot, log, boot.hard_state[2]))
-    if not removed:
-        return None
     changes = [MembershipChange(MembershipChangeKind.REMOVE, member) for member in others]
     if me.is_learner:
         changes.insert(0, MembershipChange(MembershipChangeKind.PROMOTE, me))
-    term = Term(max(boot.hard_state[0], log.last_term) + 1)
+    term = Term(max(boot.hard_state[0], log.last_term) + FORCED_TERMS)
     entries = tuple(
         Entry(
             term,

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from raftkv.raft.core import FORCED_TERMS
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.replica_state import founding_state
@@ -57,7 +58,6 @@ def start(booted: Boot) -> tuple[Replica, Journal, Effects]:
 
 def test_the_survivor_is_alone_and_keeps_what_it_cannot_know_to_be_committed() -> None:
     forced = force_alone(boot(more=[commands(4, "told"), commands(5, "perhaps")]))
-    assert forced is not None
     assert [m.name for m in forced.removed] == ["m2", "m3"]
     replica, machine, _ = start(forced.boot)
     assert machine.commands == ["told", "perhaps"]
@@ -67,9 +67,8 @@ def test_the_survivor_is_alone_and_keeps_what_it_cannot_know_to_be_committed() -
 
 def test_the_term_is_above_everything_seen() -> None:
     forced = force_alone(boot(more=[commands(4, "x", term=5)]))
-    assert forced is not None
-    assert forced.hard_state.term == 6
-    assert {entry.term for entry in forced.entries} == {6}
+    assert forced.hard_state.term == 5 + FORCED_TERMS
+    assert {entry.term for entry in forced.entries} == {5 + FORCED_TERMS}
     assert forced.hard_state.commit == forced.entries[-1].index == 6
 
 
@@ -78,7 +77,6 @@ def test_a_learner_is_promoted() -> None:
     forced = force_alone(
         boot(4, more=[change(4, MembershipChangeKind.ADD_LEARNER, learner)], commit=3)
     )
-    assert forced is not None
     replica, _, _ = start(forced.boot)
     assert replica.membership.voters == {4}
     assert not replica.membership.learners
@@ -92,7 +90,6 @@ def test_changes_in_the_tail_count() -> None:
     ]
     assert set(read_membership(boot(more=tail)).members) == {1, 2, 4}
     forced = force_alone(boot(more=tail))
-    assert forced is not None
     assert {m.member_id for m in forced.removed} == {2, 4}
 
 
@@ -102,15 +99,16 @@ def test_a_removed_member_cannot_be_forced() -> None:
         force_alone(boot(more=tail))
 
 
-def test_alone_already_is_nothing_to_do() -> None:
-    assert force_alone(boot(members=MEMBERS[:1], commit=1)) is None
+def test_who_is_alone_already_only_raises_its_term() -> None:
+    forced = force_alone(boot(members=MEMBERS[:1], commit=1))
+    assert (forced.removed, forced.entries) == ((), ())
+    assert forced.hard_state.term == 5 + FORCED_TERMS
 
 
 def test_a_removal_of_the_only_other_member_is_committed() -> None:
     tail = [change(3, MembershipChangeKind.REMOVE, MEMBERS[1]), commands(4, "perhaps")]
-    assert force_alone(boot(members=MEMBERS[:2], commit=3, more=tail)) is None
+    assert not force_alone(boot(members=MEMBERS[:2], commit=3, more=tail)).removed
     forced = force_alone(boot(members=MEMBERS[:2], commit=2, more=tail))
-    assert forced is not None
     assert [m.name for m in forced.removed] == ["m2"]
     replica, machine, _ = start(forced.boot)
     assert replica.membership.voters == {1}
@@ -128,7 +126,6 @@ def test_a_log_that_the_backend_has_overtaken_starts_behind_it() -> None:
         state=state,
     )
     forced = force_alone(behind)
-    assert forced is not None
     assert forced.reset_to == (index + 10, 2)
     assert forced.entries[0].index == index + 11
     replica, _, _ = start(forced.boot)
@@ -145,5 +142,4 @@ def test_the_survivor_is_alone_whether_or_not_a_removal_counts(origin: int, sequ
     forced = force_alone(
         boot(more=[commands(4, "x"), Entry(Term(4), Index(5), EntryKind.MEMBERSHIP, data)])
     )
-    assert forced is not None
     assert start(forced.boot)[0].membership.voters == {1}

@@ -1,0 +1,91 @@
+"""An old copy of a member is forced, and members that it has never heard of come back."""
+
+from __future__ import annotations
+
+import copy
+import random
+
+import pytest
+
+from raftkv.replica.step import Replica
+from tests.kit.scripted_cluster import ScriptedCluster
+
+SURVIVOR = 1
+ROUNDS_MAX = 300
+
+
+class Story:
+    """A cluster whose members tick, talk and send each other their state."""
+
+    def __init__(self, seed: int) -> None:
+        self.chance = random.Random(seed)
+        self.cluster = ScriptedCluster()
+        self.cluster.run(f"cluster {self.chance.choice((1, 3))} retain_entries=0 hold_entries=1")
+
+    def running(self) -> dict[int, Replica]:
+        return {i: m.replica for i, m in self.cluster.members.items() if m.replica is not None}
+
+    def run_round(self) -> None:
+        cluster = self.cluster
+        for number in self.running():
+            cluster.run(f"tick {number}\nstabilize\nflush {number}")
+            for to in [to for to in cluster.members[number].wanted if to > 0]:
+                cluster.run(f"snapshot {number}>{to} {'' if to in self.running() else 'lost'}")
+
+    def find_leader(self, among: set[int]) -> int:
+        for _ in range(ROUNDS_MAX):
+            self.run_round()
+            for number, replica in self.running().items():
+                if number in among and replica.leader_id == number:
+                    self.run_round()
+                    return number
+        raise AssertionError("no leader")
+
+    def grow(self, members: set[int], count: int) -> None:
+        for _ in range(count):
+            leader, new = self.find_leader(members), max(self.cluster.members) + 1
+            self.cluster.run(f"change {leader} ADD_VOTER {new}\njoin {new}")
+            members.add(new)
+            for _ in range(5):
+                self.run_round()
+
+    def write(self, members: set[int], text: str) -> None:
+        self.cluster.run(f"propose {self.find_leader(members)} {text}")
+        self.run_round()
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_members_that_the_survivor_missed_change_nothing(seed: int) -> None:
+    story = Story(seed)
+    cluster, chance = story.cluster, story.chance
+    former = set(cluster.members)
+    story.write(former, "shared")
+    cluster.run(f"crash {SURVIVOR}")
+    backup, known = copy.deepcopy(cluster.members[SURVIVOR]), set(former)
+    cluster.run(f"restart {SURVIVOR}")
+    story.grow(former, chance.randint(1, 4))
+    for _ in range(chance.randint(0, 12)):
+        story.write(former, "lost")
+        cluster.run(f"transfer {story.find_leader(former)} {chance.choice(sorted(former))}")
+    for number in former:
+        cluster.run(f"crash {number}")
+
+    cluster.queue.clear()
+    cluster.members[SURVIVOR] = backup
+    cluster.run(f"force {SURVIVOR}")
+    present = {SURVIVOR}
+    story.grow(present, chance.choice((0, 2)))
+    story.write(present, "new")
+    away = {*present, *former - known}  # removed members are refused when they connect
+    for _ in range(12):
+        number = chance.choice(sorted(away))
+        cluster.run(f"{'crash' if number in story.running() else 'restart'} {number}")
+        for _ in range(chance.randint(1, 30)):
+            story.run_round()
+            for member, replica in story.running().items():
+                assert member not in present or replica.leader_id in {0, *present}
+    for number in present - set(story.running()):
+        cluster.run(f"restart {number}")
+    story.write(present, "last")
+    for number in present:
+        assert cluster.members[number].machine.commands == ["shared", "new", "last"]
