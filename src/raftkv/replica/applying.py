@@ -91,7 +91,7 @@ class Applier:
         ):
             return
         if incarnation == self._incarnation and origin == self._core.state.member_id:
-            batch = self._proposals.take(sequence)
+            batch = self._proposals.take(sequence, data)
             if batch is not None:
                 results = self._machine.apply(entry.index, entry.term, batch.commands, True)
                 effects.replies.append((batch.waiters, results))
@@ -108,7 +108,7 @@ class Applier:
         change = decode_change(decode_commands(entry.data, count)[0])
         refusal = self._change(change)
         if incarnation == self._incarnation and origin == self._core.state.member_id:
-            batch = self._proposals.take(sequence)
+            batch = self._proposals.take(sequence, entry.data)
             if batch is not None and batch.waiters and refusal is not None:
                 effects.rejected.append(
                     Rejected(batch.waiters, Rejection.INVALID_CHANGE, refusal.value)

@@ -10,6 +10,8 @@ an entry of a later term applied            LEADER_CHANGED       it was not in t
                                                                  that; it may still come late
 the leader refused it                       the leader's reason  -
 nothing for ``proposal_ticks``              LEADER_CHANGED       lost on the way, or no leader
+another batch with its number applied       LEADER_CHANGED       this machine was set back, and
+                                                                 has used the number before
 a snapshot was installed                    LEADER_CHANGED       its results are not in there
 =========================================== ==================== ==========================
 
@@ -24,12 +26,18 @@ from collections.abc import Callable, Sequence
 class PendingBatch:
     """One batch: who waits for it, since when, and in which term it left."""
 
-    __slots__ = ("commands", "term", "tick", "waiters")
+    __slots__ = ("commands", "data", "term", "tick", "waiters")
 
     def __init__(
-        self, commands: Sequence[bytes], waiters: Sequence[object], term: int, tick: int
+        self,
+        commands: Sequence[bytes],
+        data: bytes,
+        waiters: Sequence[object],
+        term: int,
+        tick: int,
     ) -> None:
         self.commands = commands
+        self.data = data
         self.waiters = waiters
         self.term = term
         self.tick = tick
@@ -59,10 +67,14 @@ class Proposals:
         """Remember a batch that is under way."""
         self._pending[sequence] = batch
 
-    def take(self, sequence: int) -> PendingBatch | None:
-        """The batch is being applied, or was refused: forget it, and lose all before it."""
+    def take(self, sequence: int, data: bytes) -> PendingBatch | None:
+        """An entry with this member's number is being applied: forget its batch, and lose all before it."""
         pending = self._pending
-        batch = pending.pop(sequence, None)
+        batch = pending.get(sequence)
+        if batch is None or batch.data != data:
+            self.settle_through(sequence)
+            return None
+        del pending[sequence]
         if pending and next(iter(pending)) < sequence:
             self._lose_while(lambda first, _: first < sequence)
         return batch
@@ -76,7 +88,8 @@ class Proposals:
         self._lose_while(lambda _, batch: batch.term < term)
 
     def settle_through(self, sequence: int) -> None:
-        """An installed snapshot contains everything up to here; the results are gone."""
+        """Numbers up to here are used up; what waits under them gets no result."""
+        self.sequence = max(self.sequence, sequence)
         self._lose_while(lambda first, _: first <= sequence)
 
     def expire(self, oldest_tick: int) -> None:

@@ -404,7 +404,7 @@ class Replica(ReplicaViews):
                 return
         else:
             state.outputs.send(state.leader_id, Forward(kind, data))
-        batch = PendingBatch(commands, waiters, state.term, self._tick)
+        batch = PendingBatch(commands, data, waiters, state.term, self._tick)
         self._proposals.add(sequence, batch)
 
     def _append(self, kind: EntryKind, data: bytes) -> Refusal | None:

@@ -2,7 +2,7 @@
 
 <data-dir>/member/store/        LMDB: everything applied
 <data-dir>/member/wal/          the log (or --wal-dir)
-<data-dir>/member/incarnation   how often this member started: makes its proposals unique
+<data-dir>/member/incarnation   grows with each start: makes its proposals unique
 <data-dir>/member/stopped       see ``clean_stop``
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
@@ -336,7 +337,7 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     machine, applied, term, state = load_machine(view, kv)
     boot = Boot(
         member_id=MemberId(metadata.member_id),
-        incarnation=next_incarnation(member),
+        incarnation=next_incarnation(member, int(time.time())),
         hard_state=(hard_state.term, hard_state.vote, hard_state.commit),
         log_start=contents.start_index,
         log_start_term=contents.start_term,
@@ -455,8 +456,10 @@ def load_machine(
     )
 
 
-def next_incarnation(member: Path) -> int:
+def next_incarnation(member: Path, now_s: int = 0) -> int:
     """Count this start, durably, before anything is proposed.
+
+    The number is at least the time of day: an older copy of the disk lacks the starts since it was made.
 
     The number is written over in place: a full disk has no room for another file. It always has
     the same width, so that one sector changes and nothing else.
@@ -467,10 +470,8 @@ def next_incarnation(member: Path) -> int:
     path = member / _INCARNATION
     text = path.read_text() if path.exists() else ""
     if text and not text.isdecimal():
-        raise StorageError(
-            f"{path} is damaged: it holds {text[:20]!r}, not how often this started"
-        )
-    count = int(text or 0) + 1
+        raise StorageError(f"{path} is damaged: it holds {text[:20]!r}, not the number of a start")
+    count = max(int(text or 0) + 1, now_s)
     is_in_place = len(text) == _INCARNATION_DIGITS
     target = path if is_in_place else path.with_suffix(".next")
     descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -75,13 +75,13 @@ def _proposals() -> tuple[Proposals, list[object]]:
     proposals = Proposals(lost.extend)
     for term, tick in ((1, 0), (1, 5), (2, 9)):
         sequence = proposals.begin()
-        proposals.add(sequence, PendingBatch([b""], [f"t{sequence}"], term, tick))
+        proposals.add(sequence, PendingBatch([b""], b"", [f"t{sequence}"], term, tick))
     return proposals, lost
 
 
 def test_taking_a_batch_loses_those_it_overtook() -> None:
     proposals, lost = _proposals()
-    batch = proposals.take(2)
+    batch = proposals.take(2, b"")
     assert batch is not None
     assert lost == ["t1"]
     assert len(proposals) == 1

@@ -24,6 +24,25 @@ def test_the_count_of_the_first_release_goes_on(tmp_path: Path) -> None:
     assert int((tmp_path / "incarnation").read_text()) == 10, "that release reads it too"
 
 
+def test_an_older_copy_repeats_no_number(tmp_path: Path) -> None:
+    assert next_incarnation(tmp_path, 1000) == 1000
+    older = (tmp_path / "incarnation").read_bytes()
+    assert next_incarnation(tmp_path, 2000) == 2000
+    (tmp_path / "incarnation").write_bytes(older)
+    assert next_incarnation(tmp_path, 3000) == 3000
+    assert next_incarnation(tmp_path, 5) == 3001, "a clock may be set back"
+
+
+def test_a_start_is_numbered_by_the_clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    config = check(flags.read(["--data-dir", str(tmp_path / "data")], {}))
+    found_cluster(config)
+    monkeypatch.setattr("time.time", lambda: 1000.5)
+    opened = open_files(config, StartProgress())
+    for part in (opened.view.view, opened.environment, opened.wal):
+        part.close()
+    assert opened.boot.incarnation == 1000
+
+
 def test_a_start_takes_no_new_room(tmp_path: Path) -> None:
     next_incarnation(tmp_path)
     before = (tmp_path / "incarnation").stat()

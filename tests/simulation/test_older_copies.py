@@ -1,4 +1,4 @@
-"""An old copy of a member is forced, and members that it has never heard of come back."""
+"""An older copy of a member is started: by force, or among members that do not notice it."""
 
 from __future__ import annotations
 
@@ -17,10 +17,13 @@ ROUNDS_MAX = 300
 class Story:
     """A cluster whose members tick, talk and send each other their state."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, sizes: tuple[int, ...]) -> None:
         self.chance = random.Random(seed)
         self.cluster = ScriptedCluster()
-        self.cluster.run(f"cluster {self.chance.choice((1, 3))} retain_entries=0 hold_entries=1")
+        kept = self.chance.choice((0, 1000))
+        self.cluster.run(
+            f"cluster {self.chance.choice(sizes)} retain_entries={kept} hold_entries=1"
+        )
 
     def running(self) -> dict[int, Replica]:
         return {i: m.replica for i, m in self.cluster.members.items() if m.replica is not None}
@@ -56,7 +59,7 @@ class Story:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_members_that_the_survivor_missed_change_nothing(seed: int) -> None:
-    story = Story(seed)
+    story = Story(seed, (1, 3))
     cluster, chance = story.cluster, story.chance
     former = set(cluster.members)
     story.write(former, "shared")
@@ -89,3 +92,28 @@ def test_members_that_the_survivor_missed_change_nothing(seed: int) -> None:
     story.write(present, "last")
     for number in present:
         assert cluster.members[number].machine.commands == ["shared", "new", "last"]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_member_that_repeats_its_numbers_loses_no_write(seed: int) -> None:
+    story = Story(seed, (3,))
+    cluster, chance, members = story.cluster, story.chance, {1, 2, 3}
+    story.write(members, "shared")
+    cluster.run("crash 1")
+    older = copy.deepcopy(cluster.members[1])
+    cluster.run("restart 1")
+    for number in range(chance.randint(1, 20)):
+        story.find_leader(members)
+        cluster.run(f"propose 1 former{number}")
+    story.run_round()
+    cluster.run("crash 1\ncrash 2\ncrash 3\nrestart 2\nrestart 3")  # no leader remembers
+    leader = story.find_leader({2, 3})
+    cluster.members[1] = older
+    cluster.run(f"restart 1\ntick {leader}\ndeliver {leader}>1")
+    for number in range(chance.randint(0, 4)):  # before it has caught up
+        cluster.run(f"propose 1 early{number}")
+    for _ in range(5):
+        story.run_round()
+    assert "1 answers last" in cluster.run("propose 1 last\nstabilize")
+    story.run_round()
+    assert cluster.members[1].machine.commands == cluster.members[2].machine.commands
