@@ -13,7 +13,7 @@ higher           Vote, PreVote, leader is alive ignored: a member that was cut o
 higher           PreVote                        answered, own term stays
 higher           PreVoteReply, granted          counted, own term stays (it names the asked one)
 higher           any other                      own term rises, this member follows
-far lower        any                            ignored: its sender is from before a forced
+far lower        any, of no member              ignored: its sender is from before a forced
                                                 start, and must not learn the term
 lower            Append, Heartbeat, ...         StaleTerm: the old leader steps down
 lower            PreVote                        refused with the own term
@@ -250,7 +250,7 @@ class RaftCore:
                 return term == state.term + 1
             self._follow(term, sender if kind in _FROM_LEADER else NO_MEMBER)
             return kind is not StaleTerm
-        if state.term - term > FORCED_TERMS // 2:
+        if state.term - term > FORCED_TERMS // 2 and sender not in state.others():
             return False
         if kind in _FROM_LEADER:
             state.outputs.send(sender, StaleTerm(Term(state.term)))

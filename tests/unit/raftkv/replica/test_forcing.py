@@ -1,15 +1,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 
 from raftkv.raft.core import FORCED_TERMS
+from raftkv.raft.messages import Heartbeat
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.replica_state import founding_state
 from raftkv.replica.effects import Effects
-from raftkv.replica.inputs import Boot, Tick
+from raftkv.replica.inputs import Boot, PeerMessage, Tick
 from raftkv.replica.members.forcing import NotForceableError, force_alone, read_membership
 from raftkv.replica.members.membership import bootstrap_entries, encode_change
 from raftkv.replica.step import Replica
@@ -70,6 +72,14 @@ def test_the_term_is_above_everything_seen() -> None:
     assert forced.hard_state.term == 5 + FORCED_TERMS
     assert {entry.term for entry in forced.entries} == {5 + FORCED_TERMS}
     assert forced.hard_state.commit == forced.entries[-1].index == 6
+
+
+@pytest.mark.parametrize(("sender", "is_told"), [(2, True), (9, False)])
+def test_a_far_higher_term_is_told_to_members_only(sender: int, is_told: bool) -> None:
+    """A member may have heard it from who joined a forced copy: its leader must not lose it."""
+    replica, _, _ = start(replace(boot(), hard_state=(5 + FORCED_TERMS, 0, 3)))
+    effects = replica.step(PeerMessage(MemberId(sender), Heartbeat(Term(5), Index(3), 0)))
+    assert bool(effects.send) == is_told
 
 
 def test_a_learner_is_promoted() -> None:
