@@ -43,6 +43,7 @@ from etcd_charm.reconcile.relations.following import read_followed
 from etcd_charm.workload.certificates import (
     find_clock_problem,
     find_flaw,
+    find_lapse,
     is_pair,
     keep_certificates,
     read_fingerprint,
@@ -472,7 +473,11 @@ def _read_answer(
         return None, f"it refused: {refusal}" if refusal else ""
     answer = replace(answer, ca=keep_certificates(answer.ca))
     flaw = find_flaw(answer.certificate, answer.ca, address)
-    return (None, flaw) if flaw else (answer, f"it refused: {refusal}" if refusal else "")
+    if flaw:
+        return None, flaw
+    # One that has ended stays the answer: it tells that another one is to be asked for.
+    lapse = find_lapse(answer.certificate, answer.ca, credentials.now())
+    return answer, f"it refused: {refusal}" if refusal else lapse
 
 
 def _read_related_ca(charm: ops.CharmBase) -> str:

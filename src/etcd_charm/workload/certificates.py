@@ -30,6 +30,8 @@ CLOCK_SKEW = dt.timedelta(days=30)
 Clocks are often hours off while a machine is installed: a time zone taken for UTC, no time server. Some
 are days off. A leaf is still valid for less than the 398 days that browsers accept.
 """
+LAST_CALL = dt.timedelta(minutes=15)
+"""A server gives its certificate up this long before the end: hooks come every five minutes."""
 _NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 END = "-----END CERTIFICATE-----"
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:@/-]{0,63}")
@@ -355,7 +357,7 @@ def read_client(text: str, now: dt.datetime) -> tuple[str, str]:
         raise UnfitCertificate(f"{user!r} is no name for a user: letters, digits and . _ : @ / -")
     if _read_end(chain[0]) <= now:
         raise UnfitCertificate(f"it ended on {_read_end(chain[0]):%Y-%m-%d}")
-    if not _is_for_clients(chain[0]):
+    if not _is_for(ExtendedKeyUsageOID.CLIENT_AUTH, chain[0]):
         raise UnfitCertificate("its extendedKeyUsage is not for clients")
     return user, "".join(_encode(chain[index]) for index in leaves)
 
@@ -396,12 +398,12 @@ def _may_sign(certificate: x509.Certificate) -> bool:
     return _NETSCAPE_TYPE in found
 
 
-def _is_for_clients(certificate: x509.Certificate) -> bool:
+def _is_for(use: x509.ObjectIdentifier, certificate: x509.Certificate) -> bool:
     try:
         usage = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
         return True
-    wanted = {ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
+    wanted = {use, ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE}
     return bool(wanted & set(usage))
 
 
@@ -418,6 +420,8 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
         return f"it cannot be read: {error}"
     if _normalise(address) not in _read_names(leaf):
         return f"it is not for {address}"
+    if not _is_for(ExtendedKeyUsageOID.SERVER_AUTH, leaf):
+        return "its extendedKeyUsage is not for servers"
     present = leaf
     for _ in range(len(between) + 1):
         if _is_issued_by(present, root):
@@ -427,6 +431,28 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
             break
         present = above
     return f"{present.issuer.rfc4514_string()} did not sign it, or is not in its chain"
+
+
+def find_lapse(certificate: str, authority: str, now: dt.datetime) -> str:
+    """Return why clients would refuse a server's certificate now or very soon; empty if not.
+
+    They look at the times of all its signers too, up to the authority.
+    """
+    present, *between = x509.load_pem_x509_certificates(certificate.encode())
+    roots = x509.load_pem_x509_certificates(authority.encode())
+    name = "it"
+    for _ in range(len(between) + 2):
+        begin, end = present.not_valid_before_utc, present.not_valid_after_utc
+        if now < begin:
+            return f"{name} begins at {begin:%Y-%m-%d %H:%M} UTC: compare the clocks"
+        if end - now < min(LAST_CALL, (end - begin) / 10):
+            return f"{name} was good until {end:%Y-%m-%d %H:%M} UTC"
+        signers = [entry for entry in (*roots, *between) if _is_issued_by(present, entry)]
+        if present in roots or not signers:
+            break
+        present = max(signers, key=_read_end)
+        name = f"its signer {present.subject.rfc4514_string()}"
+    return ""
 
 
 def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:

@@ -1,7 +1,8 @@
 """Certificates and keys on disk: issued, checked and renewed.
 
 The peer and client planes always use the charm's own authorities. The server certificate is the
-related authority's when there is one, else the charm's own.
+related authority's when there is one, else the charm's own. That also signs while the related one's
+certificate is not valid: neither clients nor the charm could talk to the member.
 """
 
 import datetime as dt
@@ -23,6 +24,7 @@ from etcd_charm.cluster.interfaces.tls import (
 from etcd_charm.workload.certificates import (
     KeyPair,
     encode_crl,
+    find_lapse,
     is_aging,
     is_crl_usable,
     is_pair,
@@ -157,13 +159,16 @@ class KeyFiles:
         present = self._read_related_authority()
         if related is not None and is_pair(related.certificate, key):
             authority = join_authorities(related.ca)
-            if authority == present or wanted.trusts_related or not self._is_showable(now):
+            is_trusted = authority == present or wanted.trusts_related
+            is_showable = self._is_showable(wanted, now)
+            is_valid = not find_lapse(related.certificate, authority, now)
+            if is_valid and (is_trusted or not is_showable):
                 tls = self._paths.tls
                 self._write_private(tls / "server.key", key)
                 self._write_public(tls / "server.crt", related.certificate)
                 host.write_file(self._paths.server_authority, authority, mode=0o600)
                 return authority
-            if present:
+            if present and is_showable:
                 return present
         addresses = wanted.addresses
         extra = fill_names(wanted.settings.extra_sans, wanted.unit)
@@ -177,12 +182,13 @@ class KeyFiles:
     def _read_related_authority(self) -> str:
         return read_text(self._paths.server_authority)
 
-    def _is_showable(self, now: dt.datetime) -> bool:
-        """Whether the server certificate on disk can be shown until a better one is trusted."""
+    def _is_showable(self, wanted: Wanted, now: dt.datetime) -> bool:
+        """Whether the server certificate on disk can be shown until a better one can."""
         present = _read_pair(self._paths.tls / "server.crt", self._paths.tls / "server.key")
         if present is None or not is_pair(present.certificate, present.key):
             return False
-        return read_end(present.certificate) > now
+        authority = self._read_related_authority() or wanted.authorities.server.certificate
+        return not find_lapse(present.certificate, authority, now)
 
     def _keep_leaf(
         self,

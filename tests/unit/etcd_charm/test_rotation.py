@@ -4,6 +4,8 @@ import dataclasses
 import datetime as dt
 import itertools
 import json
+import random
+import subprocess
 from types import SimpleNamespace
 
 import ops
@@ -394,6 +396,55 @@ def test_a_leaf_that_has_ended_does_not_wait_for_trust(paths, authorities):
     )
     waits = make_wanted(authorities, related_server=related, trusts_related=False)
     assert keys.write(waits, later) == new.certificate
+
+
+def demand_trusted(paths, bundle: str, now: dt.datetime) -> None:
+    """Verify the server's certificate on disk as a client does, by OpenSSL."""
+    trusted, served = paths.tls / "trusted.pem", paths.tls / "server.crt"
+    trusted.write_text(bundle)
+    words = ["openssl", "verify", "-attime", str(int(now.timestamp())), "-CAfile", str(trusted)]
+    subprocess.run([*words, "-untrusted", str(served), str(served)], check=True)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_clients_trust_the_server_whenever_the_related_authority_answers(paths, authorities, seed):
+    """It is silent for long, its clock is ahead, or it ends itself. Each hook covers five minutes."""
+    rng = random.Random(seed)
+    authority = make_authority("related", NOW - dt.timedelta(days=3650 - 20))
+    bundle = authority.certificate + authorities.server.certificate
+    keys, now, requests, rows = KeyFiles(paths), NOW, (), {}
+    for _ in range(30):
+        if requests and requests[0] not in rows and rng.random() < 0.4:
+            ahead = dt.timedelta(hours=rng.choice([0, 0, 1]))
+            rows[requests[0]] = sign(requests[0], authority, now + ahead, days=3)
+        related = decode_signed(requests, {"certificates": json.dumps(list(rows.values()))})
+        wanted = make_wanted(authorities, wants_request=True, related_server=related)
+        keys.write(wanted, now)
+        requests = keys.keep_requests(wanted, now)
+        demand_trusted(paths, bundle, now)
+        demand_trusted(paths, bundle, now + dt.timedelta(minutes=5))
+        now += dt.timedelta(minutes=rng.choice([5, 1440, 3 * 1440 - 1]))
+
+
+def test_an_ended_certificate_is_asked_for_again_and_the_own_leaf_serves(paths, authorities):
+    authority = make_authority("related", NOW)
+    keys, _, wanted = answered(paths, authorities, authority, days=1)
+    assert keys.write(wanted, NOW) == authority.certificate
+    later = NOW + dt.timedelta(days=2)
+    assert keys.write(wanted, later) == ""
+    newest, _ = keys.keep_requests(wanted, later)
+    bag = {"certificates": json.dumps([sign(newest, authority, later)])}
+    renewed = dataclasses.replace(wanted, related_server=decode_signed([newest], bag))
+    assert keys.write(renewed, later) == authority.certificate
+
+
+def test_a_renewal_that_begins_later_leaves_the_former_certificate_serving(paths, authorities):
+    authority = make_authority("related", NOW)
+    keys, requests, wanted = answered(paths, authorities, authority)
+    keys.write(wanted, NOW)
+    bag = {"certificates": json.dumps([sign(requests[0], authority, NOW + dt.timedelta(hours=1))])}
+    keys.write(dataclasses.replace(wanted, related_server=decode_signed(requests, bag)), NOW)
+    assert (paths.tls / "server.crt").read_text() == wanted.related_server.certificate
 
 
 def test_a_certificate_of_hours_is_no_news_while_it_is_renewed(paths, authorities):

@@ -10,6 +10,7 @@ from ops import testing
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.reconcile.relations import credentials
 from etcd_charm.workload.certificates import (
+    KeyPair,
     find_clock_problem,
     is_usable,
     issue_leaf,
@@ -98,3 +99,27 @@ def test_a_clock_that_is_further_off_is_named(bench, monkeypatch):
 def test_a_certificate_that_begins_later_is_issued_again():
     leaf = issue_leaf(CA, "etcd0", (), NOW + dt.timedelta(days=40), serves=True)
     assert not is_usable(leaf, CA.certificate, "etcd0", (), NOW)
+
+
+def end_after(days: int) -> KeyPair:
+    """Return a server's certificate that ends so many days from now."""
+    made = NOW + dt.timedelta(days=days - 10)
+    return issue_leaf(CA, "etcd/0", ["192.0.2.0"], made, serves=True, days=10)
+
+
+@pytest.mark.parametrize(
+    ("leaf", "words"),
+    [
+        (end_after(-1), "it was good until"),
+        (end_after(60), "it begins at"),
+        (
+            issue_leaf(CA, "etcd/0", ["192.0.2.0"], NOW, serves=False),
+            "its extendedKeyUsage is not for servers",
+        ),
+    ],
+    ids=["ended", "to come", "for clients"],
+)
+def test_a_certificate_that_no_client_takes_is_named(bench, leaf, words):
+    bag = {"ca": CA.certificate, "etcd_0.server.cert": leaf.certificate}
+    _, state = answer(bench, remote_units_data={0: {**bag, "etcd_0.server.key": leaf.key}})
+    assert f"no certificate of the related authority: {words}" in state.unit_status.message
