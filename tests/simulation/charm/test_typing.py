@@ -29,7 +29,7 @@ from tests.simulation.charm.typist import (
     choose_peer_port,
     choose_recovery,
 )
-from tests.simulation.charm.whole_machine import DAY_S, FATAL_LIMIT
+from tests.simulation.charm.whole_machine import DAY_S, FATAL_LIMIT, SCHEDULED
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.conftest import DECLARED
 
@@ -584,6 +584,24 @@ def test_no_member_starts_beside_a_survivor_that_does_not_answer(tmp_path: Path)
         assert all(f"{survivor.actor.name}, which continued alone" in text for text in shown)
         correct_all(model)
         judge(model)
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_a_unit_that_joins_takes_no_snapshot(tmp_path: Path, *, is_scheduled: bool) -> None:
+    """Juju may let it lead."""
+    with begin_story(3, tmp_path, WholeModel, units=1) as model:
+        model.add_unit()
+        new = model.agents[model.staying[-1].name]
+        step_until(model, lambda: new.actor.is_running)
+        if is_scheduled:
+            model.leader = new.actor.name
+            model.configure("snapshot-schedule", "daily")
+            model.run_hook(new, SCHEDULED)
+            assert "snapshot" not in model.app_bag
+            model.now_s += 2 * DAY_S
+            step_until(model, lambda: "snapshot" in model.app_bag)
+        else:
+            assert "has not joined yet" in run_action(model, "snapshot", {}, new)
 
 
 def test_revisions_do_not_go_back_when_no_member_can_tell_them(tmp_path: Path) -> None:

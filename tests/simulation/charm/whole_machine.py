@@ -226,6 +226,7 @@ class WholeMachine(FakeEngine):
         cluster = self.model.reach(self.actor)
         if cluster is None:
             raise Retry("no snapshot: no member answers")
+        self.model.check_caught_up(self.actor)
         path = self.scratch / f"snapshot-{self.model.hooks_run}.db"
         path.write_text(json.dumps(sorted(cluster.writes)))
         return SnapshotFile(path, "ab" * 32, path.stat().st_size)

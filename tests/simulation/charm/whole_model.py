@@ -147,6 +147,13 @@ class WholeModel(Machines):
         if able <= len(others if is_leaving else voters) // 2:
             raise Fault(f"{actor.name} goes away, and writes fail: {sorted(full)} have no room")
 
+    def check_caught_up(self, actor: Unit) -> None:
+        """Nobody takes a learner's data for the cluster's: it may be far behind."""
+        cluster = actor.cluster
+        own = cluster.members.get(actor.member_id) if cluster else None
+        if cluster and own and own.is_learner and cluster.has_quorum():
+            raise Fault(f"{actor.name} takes a snapshot, and has not caught up")
+
     def keep_users(self, actor: Unit, access: Access) -> None:
         if self.reach(actor) is None:
             raise Retry("no member answers")

@@ -70,6 +70,17 @@ def _is_cut_off(facts: Facts) -> bool:
     return facts.member is not None and facts.member.is_cut_off
 
 
+def _demand_voter(facts: Facts) -> None:
+    """Leave snapshots to the voters while they have a quorum: nothing tells how far behind a learner is.
+
+    Raises:
+        Retry: this unit's member runs, and is none of them.
+    """
+    is_voter = facts.member is not None and not facts.member.is_learner
+    if facts.engine.is_running and not is_voter and not _is_cut_off(facts):
+        raise Retry("this unit has not joined yet, and may lack data: run this on another unit")
+
+
 class SnapshotActions:
     """Actions on snapshots."""
 
@@ -90,6 +101,7 @@ class SnapshotActions:
         juju, facts = self.context.observe()
         if not facts.engine.is_running or facts.member is None:
             raise ActionRefused("this unit has no running member")
+        _demand_voter(facts)
         target = read_target(event, SNAPSHOT_FOLDER)
         written, place = self._save(facts, target)
         if _is_cut_off(facts):
@@ -143,6 +155,7 @@ class SnapshotActions:
             raise Retry("a restore or a rebuild is under way")
         if facts.engine.is_running and _is_cut_off(facts):
             raise Retry("this member has no quorum")
+        _demand_voter(facts)
         bag = self.context.lead(juju)
         made_at = int(time.time())
         try:
