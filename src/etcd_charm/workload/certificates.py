@@ -185,6 +185,11 @@ def read_request_names(request: str) -> set[str]:
     return {_normalise(str(name.value)) for name in extension.value}
 
 
+def is_request_for(request: str, names: Iterable[str]) -> bool:
+    """Whether a request has these names and no others, however their addresses are spelt."""
+    return read_request_names(request) == set(map(_normalise, names))
+
+
 def is_aging(certificate: str, now: dt.datetime) -> bool:
     """Whether less than a third of a certificate's life is left."""
     leaf = x509.load_pem_x509_certificate(certificate.encode())

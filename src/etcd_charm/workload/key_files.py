@@ -28,13 +28,13 @@ from etcd_charm.workload.certificates import (
     is_aging,
     is_crl_usable,
     is_pair,
+    is_request_for,
     is_usable,
     issue_leaf,
     make_crl,
     make_key,
     make_request,
     read_end,
-    read_request_names,
 )
 from etcd_charm.workload.engines.interface import Followed, Wanted
 from etcd_charm.workload.machine import host
@@ -82,7 +82,7 @@ class KeyFiles:
         is_answered = related is not None and not related.key
         needs_new = (
             not requests
-            or read_request_names(requests[0]) != set(names)
+            or not is_request_for(requests[0], names)
             or self._renews
             or (is_answered and related is not None and is_aging(related.certificate, now))
         )

@@ -552,3 +552,15 @@ def test_a_hook_that_changes_nothing_counts_this_unit_too():
     known = facts(rotation=TRUST, wanted="", rotation_shown="r1 trust")
     assert "1 of 1 units" in describe_progress(known)
     assert "0 of 1 units" in describe_progress(dataclasses.replace(known, rotation_shown=""))
+
+
+@pytest.mark.parametrize("name", ["2001:DB8::1", "2001:0db8::1", "Etcd.Example.org"])
+def test_an_answered_request_stays_however_a_name_is_spelt(paths, authorities, name):
+    keys, authority = KeyFiles(paths), make_authority("theirs", NOW)
+    wanted = make_wanted(authorities, wants_request=True)
+    settings = dataclasses.replace(wanted.settings, extra_sans=(name,))
+    wanted = dataclasses.replace(wanted, settings=settings)
+    keys.write(wanted, NOW)
+    requests = keys.keep_requests(wanted, NOW)
+    related = decode_signed(requests, {"certificates": json.dumps([sign(requests[0], authority)])})
+    assert keys.keep_requests(dataclasses.replace(wanted, related_server=related), NOW) == requests
