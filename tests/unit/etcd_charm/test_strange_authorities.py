@@ -123,3 +123,10 @@ def test_a_certificate_that_no_client_takes_is_named(bench, leaf, words):
     bag = {"ca": CA.certificate, "etcd_0.server.cert": leaf.certificate}
     _, state = answer(bench, remote_units_data={0: {**bag, "etcd_0.server.key": leaf.key}})
     assert f"no certificate of the related authority: {words}" in state.unit_status.message
+
+
+def test_a_renewal_says_that_an_authority_of_the_legacy_form_is_not_asked(bench):
+    bag = {"ca": CA.certificate, "etcd_0.server.cert": LEAF.certificate}
+    b, state = answer(bench, remote_units_data={0: {**bag, "etcd_0.server.key": LEAF.key}})
+    b.run(b.context.on.action("rotate-certificates"), state)
+    assert "the server's certificate stays" in b.context.action_results["warning"]

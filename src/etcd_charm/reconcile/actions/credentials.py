@@ -38,6 +38,10 @@ ARCHIVE = "etcd_client_credentials.tar.gz"
 OPERATOR = "operator"
 """Common name of the certificates that the action hands out."""
 UNLIMITED = "the role {role} limits nothing while the option {option} is false: every client may do anything"
+NOT_RENEWED = (
+    "the server's certificate stays: an authority of the legacy form signs anew only when the option "
+    "certificate-extra-sans changes"
+)
 README = """Client credentials of the etcd application {application}.
 
   export ETCDCTL_API=3
@@ -199,6 +203,9 @@ class CredentialActions:
         self.context.workload.renew_certificates()
         self.context.carry_out()
         event.set_results({"output": self.context.reconciler.describe().message})
+        related = self.context.reconciler.read_juju().related_server
+        if related is not None and related.key:
+            event.set_results({"warning": NOT_RENEWED})
 
     def _rotate(self, event: ops.ActionEvent) -> None:
         juju, facts = self.context.observe()
