@@ -632,7 +632,7 @@ class LocalWorkload(Workload):
         return snapshots.keep_snapshot(source, target, kept)
 
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
-        return snapshots.list_snapshots(target)
+        return snapshots.list_with_scheduled(target)
 
     def open_scratch_folder(self) -> AbstractContextManager[Path]:
         return restoring.open_scratch_folder(self._data.choose_home(self._storage))

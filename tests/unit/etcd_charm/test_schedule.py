@@ -190,3 +190,12 @@ def test_a_leader_that_is_paused_says_that_there_is_no_snapshot(bench):
     assert (
         json.loads(app_bag(state)["snapshot"])["problem"] == "etcd/0, which leads, runs no member"
     )
+
+
+def test_scheduled_snapshots_are_listed_with_the_others(tmp_path):
+    folders = ("", "scheduled", "", "scheduled/unverified")
+    files = [tmp_path / name / f"etcd-snapshot-{n}.tar.gz" for n, name in enumerate(folders)]
+    for file in files:
+        file.parent.mkdir(exist_ok=True)
+        file.touch()
+    assert [entry.path for entry in snapshots.list_with_scheduled(tmp_path)] == files[2::-1]

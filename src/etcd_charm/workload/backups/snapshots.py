@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import list_outdated
+from etcd_charm.cluster.interfaces.buckets import SCHEDULED, list_outdated
 from etcd_charm.workload.backups import encryption, room
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
@@ -249,6 +249,12 @@ def list_snapshots(target: Path) -> tuple[SnapshotEntry, ...]:
         )
         for path in found
     )
+
+
+def list_with_scheduled(target: Path) -> tuple[SnapshotEntry, ...]:
+    """Return the snapshots in a folder and the scheduled ones below it, the newest first."""
+    found = (*list_snapshots(target), *list_snapshots(target / SCHEDULED))
+    return tuple(sorted(found, key=lambda entry: entry.path.name, reverse=True))
 
 
 def keep_snapshot(source: Path, target: Path, kept: int) -> Path:

@@ -553,7 +553,7 @@ class Workload(OptionsHere, Protocol):
         """Make a new snapshot the last of so many in a folder; return its path there."""
 
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
-        """Return the snapshots in a folder, the newest first."""
+        """Return the snapshots in a folder, scheduled ones too, the newest first."""
 
     def open_scratch_folder(self) -> AbstractContextManager[Path]:
         """Return a private temporary folder next to the data."""
