@@ -57,6 +57,7 @@ from etcd_charm.workload.engines.interface import (
     OptionsHere,
     Wanted,
 )
+from etcd_charm.workload.machine import openssl
 from etcdwire.data_classes import frozen
 
 PEER_RELATION = "cluster"
@@ -473,6 +474,7 @@ def _read_answer(
         return None, f"it refused: {refusal}" if refusal else ""
     answer = replace(answer, ca=keep_certificates(answer.ca))
     flaw = find_flaw(answer.certificate, answer.ca, address)
+    flaw = flaw or openssl.find_refusal(answer.certificate, answer.ca)
     if flaw:
         return None, flaw
     # One that has ended stays the answer: it tells that another one is to be asked for.

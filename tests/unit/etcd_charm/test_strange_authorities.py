@@ -5,6 +5,8 @@ import json
 from typing import Any
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from ops import testing
 
 from etcd_charm.cluster.interfaces import tls
@@ -130,3 +132,26 @@ def test_a_renewal_says_that_an_authority_of_the_legacy_form_is_not_asked(bench)
     b, state = answer(bench, remote_units_data={0: {**bag, "etcd_0.server.key": LEAF.key}})
     b.run(b.context.on.action("rotate-certificates"), state)
     assert "the server's certificate stays" in b.context.action_results["warning"]
+
+
+def limit(authority: KeyPair, domain: str) -> KeyPair:
+    """Return an authority that may sign for the names of one domain only, as companies have them."""
+    known = x509.load_pem_x509_certificate(authority.certificate.encode())
+    times = (known.not_valid_before_utc, known.not_valid_after_utc)
+    builder = x509.CertificateBuilder(known.subject, known.subject, known.public_key(), 1, *times)
+    for extension in known.extensions:
+        builder = builder.add_extension(extension.value, extension.critical)
+    builder = builder.add_extension(x509.NameConstraints([x509.DNSName(domain)], None), True)
+    key: Any = serialization.load_pem_private_key(authority.key.encode(), None)
+    text = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+    return KeyPair(text, authority.key)
+
+
+@pytest.mark.parametrize(("domain", "is_used"), [("example.org", False), ("localhost", True)])
+def test_a_certificate_beyond_the_names_of_its_authority_is_not_used(bench, domain, is_used):
+    ca = limit(CA, domain)
+    leaf = issue_leaf(ca, "etcd/0", ["192.0.2.0", "localhost"], NOW, serves=True)
+    bag = {"ca": ca.certificate, "etcd_0.server.cert": leaf.certificate}
+    b, state = answer(bench, remote_units_data={0: {**bag, "etcd_0.server.key": leaf.key}})
+    assert (b.engine.prepared[-1].related_server is not None) is is_used
+    assert ("permitted subtree violation" in state.unit_status.message) is not is_used
