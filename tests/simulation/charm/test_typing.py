@@ -498,11 +498,17 @@ def test_a_learner_that_runs_finds_the_only_voter_behind_a_firewall_again(
         judge(model)
 
 
+@pytest.mark.parametrize("is_joined", [False, True])
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
-def test_a_longer_timeout_reaches_members_that_cannot_elect(seed: int, tmp_path: Path) -> None:
+def test_a_longer_timeout_reaches_members_that_cannot_elect(
+    seed: int, tmp_path: Path, *, is_joined: bool
+) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=2 + seed % 2) as model:
         cluster = model.staying[0].cluster
         assert cluster is not None
+        if is_joined:
+            model.add_unit()
+            step_until(model, lambda: model.staying[-1].is_running)
         cluster.sync_ms = 2000
         for agent in model.agents.values():
             agent.due.append("update_status")

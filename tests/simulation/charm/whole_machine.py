@@ -103,7 +103,16 @@ class WholeMachine(FakeEngine):
         found = replace(found, no_quorum_since_s=self.no_quorum_since_s)
         if self.is_failing:
             found = replace(found, is_running=True, is_ready=False, start_progress="out of memory")
+        elif self._awaits_leader():
+            found = replace(found, is_ready=False, start_progress="starting: waiting for a leader")
         return replace(found, restore_problem=self.restore_problem, disk=disk)
+
+    def _awaits_leader(self) -> bool:
+        """Whether this member joins a cluster without a leader: it serves no client then."""
+        cluster = self.actor.cluster
+        own = cluster.members.get(self.actor.member_id) if cluster else None
+        is_joining = own is not None and own.is_learner and own.is_running
+        return is_joining and cluster is not None and not cluster.has_quorum()
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
         """Ask the own member, those that others show, and those that were there before."""
@@ -113,6 +122,9 @@ class WholeMachine(FakeEngine):
         for door in doors:
             if door.is_running and door.cluster is not None and door.cluster.lets_in():
                 view = door.cluster.view()
+                if self._awaits_leader():
+                    silent = (replace(one, is_reachable=False) for one in view.learners)
+                    view = replace(view, members=(*view.voters, *silent))
                 since_s = self.no_quorum_since_s or self.model.now_s
                 self.no_quorum_since_s = 0 if view.has_quorum else since_s
                 if view.has_quorum:

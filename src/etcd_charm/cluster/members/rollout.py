@@ -117,12 +117,14 @@ def _cannot_elect(facts: Facts) -> bool:
     reads that this member still serves.
 
     The change may as well be what keeps a member from starting. The others then keep what they have: one
-    that hangs may go on, and would find nobody left to vote with.
+    that hangs may go on, and would find nobody left to vote with. Only voters tell that: a learner does not
+    come to answer without a leader, whatever its files say.
     """
-    if any(peer.has_not_started for peer in facts.peers if peer.unit in facts.units_alive):
-        return False
     view, own, since_s = facts.view, facts.member, facts.engine.no_quorum_since_s
     if view is None or view.leader_id != NO_MEMBER or own is None or not own.is_reachable:
+        return False
+    failing = {peer.unit for peer in facts.peers if peer.has_not_started} & facts.units_alive
+    if {voter.name for voter in view.voters}.intersection(map(name_member, failing)):
         return False
     # An etcd that has restarted takes connections, and answers only once it has a quorum.
     running = sum(voter.is_reachable or voter.is_slow for voter in view.voters)
