@@ -117,8 +117,8 @@ def _cannot_elect(facts: Facts) -> bool:
     reads that this member still serves.
 
     The change may as well be what keeps a member from starting. The others then keep what they have: one
-    that hangs may go on, and would find nobody left to vote with. Only voters tell that: a learner does not
-    come to answer without a leader, whatever its files say.
+    that hangs may go on, and would find nobody left to vote with. Only voters tell that: a learner that
+    starts without a leader may not come to answer, whatever its files say.
     """
     view, own, since_s = facts.view, facts.member, facts.engine.no_quorum_since_s
     if view is None or view.leader_id != NO_MEMBER or own is None or not own.is_reachable:
