@@ -295,6 +295,7 @@ def test_two_certificates_of_one_name_are_both_let_in_while_they_change():
         ({"requests": "[1]"}, "not a list of objects"),
         ({"requests": '[{"resource": "/a"}]'}, "`request-id` is missing"),
         ({"requests": '[{"resource": ["/a"]}]'}, "`resource` is not a text"),
+        ({"requests": '[{"resource": "/\\ud800"}]'}, "`resource` is not a text"),
         ({"requests": json.dumps([{}] * 33)}, "33 requests"),
         ({"version": "v7"}, "neither v0 nor v1"),
     ],

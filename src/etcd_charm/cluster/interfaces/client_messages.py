@@ -110,7 +110,8 @@ def decode_requests(bag: Mapping[str, str]) -> tuple[Asked, ...]:
 def _decode_row(row: Mapping[str, Any]) -> Asked:
     def read(name: str) -> str:
         value = row.get(name) or ""
-        if not isinstance(value, str):
+        # JSON can spell half of a surrogate pair, which UTF-8 cannot.
+        if not isinstance(value, str) or any("\ud800" <= char <= "\udfff" for char in value):
             raise NotUnderstood(f"`{name}` is not a text")
         return value
 
