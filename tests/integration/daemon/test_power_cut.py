@@ -126,7 +126,7 @@ def recover(directory: Path, ports: list[int]) -> dict[bytes, bytes]:
     opened = data_dir.open_files(config, StartProgress())
     try:
         forced = force_alone(opened.boot)
-        if forced is not None:
+        if forced.removed:
             opened.boot = forced.boot
         replica = Replica(RaftSettings(), opened.boot, opened.machine, 1)
         effects = Effects()
