@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 from contextlib import ExitStack
+from functools import cache
 from typing import Final
 
 TIMEOUT_S: Final = 30.0
@@ -11,6 +12,7 @@ VERIFY: Final = ("openssl", "verify", "-purpose", "sslserver", "-auth_level", "2
 _REFUSAL: Final = re.compile(r"error \d+ at \d+ depth lookup: *(.+)")
 
 
+@cache  # a hook reads the relation several times
 def find_refusal(certificate: str, authority: str) -> str:
     """Return why it refuses a certificate with its chain, times apart; empty if it does not say so.
 
