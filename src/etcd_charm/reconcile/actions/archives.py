@@ -121,7 +121,8 @@ class Past:
                 later = self._workload.replay_changes(source, changes, [until])
             except NeedsOperator as need:
                 if second and (self._find_reuse(chosen) or chosen.history != chosen.base.history):
-                    more = f" and id={chosen.base.snapshot_id}" * self._needs_id(chosen, second)
+                    needs_id = self._needs_id(chosen, second)
+                    more = f" and id={chosen.base.snapshot_id}" if needs_id else ""
                     raise NeedsOperator(f"{need}; {KEEP_TIME}{more}") from need
                 raise
             yield later

@@ -116,9 +116,8 @@ class Restorable:
         begun when a snapshot was taken in it, whatever the clock of its rebuild said.
         """
         own = parse_history(self.history)
-        has_snapshot = self.history == self.base.history and self.base.made_at < format_time(
-            second
-        )
+        base = self.base
+        has_snapshot = self.history == base.history and base.made_at < format_time(second)
         has_begun = has_snapshot or (own is not None and own.begun_s < second)
         return has_begun and (not self.ended_s or second <= self.ended_s)
 
@@ -342,7 +341,7 @@ class ArchiveStore:
         """
         name = found.segments[found.chain[-1]]
         ((_, data),) = self._objects.read_all((name,))
-        return self._open_until(name, data, found.last_revision)[0]
+        return _cut(name, self._open(name, data), found.last_revision)[0]
 
     def fetch(
         self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
@@ -368,10 +367,10 @@ class ArchiveStore:
                 if is_spare and not self._has_key(names[0]):
                     del names[0]  # the snapshot has its changes, and a newer key
                 for name, data in self._objects.read_all(names):
-                    header, opened = self._open_until(name, data, lasts[name])
+                    header, opened = _cut(name, self._open(name, data), lasts[name])
                     if second and 0 < found.ended_s < header.last_second:
                         if last := _find_last_seen(name, opened, found.ended_s):
-                            _keep(target, *self._open_until(name, data, last))
+                            _keep(target, *_cut(name, opened, last))
                         return
                     _keep(target, header, opened)
                     has_second = not revision and 0 < second <= header.last_second
@@ -383,16 +382,6 @@ class ArchiveStore:
                     raise
             else:
                 return
-
-    def _open_until(self, name: str, data: bytes, last: int) -> tuple[Header, bytes]:
-        """Return a segment without the revisions after one: they are of another history."""
-        opened = self._open(name, data)
-        try:
-            if decode_header(opened).last > last:
-                opened = cut_segment(decode_segment(opened), last)
-            return decode_header(opened), opened
-        except SegmentError as error:
-            raise NeedsOperator(f"{name} {error}") from error
 
     def _open(self, name: str, data: bytes) -> bytes:
         if not name.endswith(ENCRYPTED):
@@ -429,6 +418,16 @@ class ArchiveStore:
             with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
                 return _read_changes(self._open(name, data), Span(revision, revision))
         return []
+
+
+def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
+    """Return a segment without the revisions after one: they are of another history."""
+    try:
+        if decode_header(segment).last > last:
+            segment = cut_segment(decode_segment(segment), last)
+        return decode_header(segment), segment
+    except SegmentError as error:
+        raise NeedsOperator(f"{name} {error}") from error
 
 
 def _keep(folder: Path, header: Header, segment: bytes) -> None:
