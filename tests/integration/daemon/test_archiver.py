@@ -96,6 +96,11 @@ def has_revision(
     return lambda: find_end(archive.list_segments(name_history(cluster_id, branch))) >= revision
 
 
+def note_snapshot(store: FakeStore, cluster_id: int, revision: int) -> None:
+    store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+    store.objects["app/a.tar.gz"] = b""
+
+
 def read_cluster_id(client: Client) -> int:
     return client.status().cluster_id
 
@@ -177,11 +182,10 @@ def test_a_compaction_that_was_faster_asks_for_a_snapshot(
 ) -> None:
     store = FakeStore()
     unit = Unit(cluster, tmp_path, store)
-    store.objects["app/a.tar.gz"] = b""
     with cluster.client() as client:
         cluster_id = read_cluster_id(client)
         revision = client.put("k", "0")
-        store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+        note_snapshot(store, cluster_id, revision)
         with unit.run():
             wait_for(lambda: unit.report() == "" and has_begun(unit), 10, "it has begun")
             kept = client.put("k", "1")
@@ -207,8 +211,7 @@ def test_a_segment_that_went_from_the_bucket_asks_for_a_snapshot(
     unit = Unit(cluster, tmp_path, store)
     with cluster.client() as client:
         cluster_id, revision = read_cluster_id(client), client.put("k", "0")
-        store.objects["app/a.tar.gz"] = b""
-        store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+        note_snapshot(store, cluster_id, revision)
         with unit.run():
             for _ in range(2):
                 last = client.put("k", "1")
@@ -246,8 +249,7 @@ def test_a_problem_with_a_change_stays_reported_while_it_is_tried_again(
     store = FakeStore()
     with cluster.client() as client:
         revision = client.put("k", "0")
-        store.objects["app/a.tar.gz"] = b""
-        store.places["app/a.tar.gz"] = format_place(read_cluster_id(client), revision, revision)
+        note_snapshot(store, read_cluster_id(client), revision)
         client.put("k", "1")
     with Unit(cluster, tmp_path, store).run():
         wait_for(lambda: len(said) > 2, 20, "it has tried again")
@@ -259,8 +261,7 @@ def test_a_problem_ends_with_the_order_that_had_it(cluster: Cluster, tmp_path: P
     unit = Unit(cluster, tmp_path, store)
     with cluster.client() as client:
         revision = client.put("k", "0")
-        store.objects["app/a.tar.gz"] = b""
-        store.places["app/a.tar.gz"] = format_place(read_cluster_id(client), revision, revision)
+        note_snapshot(store, read_cluster_id(client), revision)
         store.problem = "the secret key is wrong"
         with unit.run():
             wait_for(lambda: store.problem in unit.report(), 10, "the problem is reported")
@@ -345,8 +346,7 @@ def test_a_snapshot_with_changes_that_the_cluster_lost_is_not_continued(
     with cluster.client() as client:
         cluster_id = read_cluster_id(client)
         lost = client.put("k", "0") + 2
-        store.objects["app/a.tar.gz"] = b""
-        store.places["app/a.tar.gz"] = format_place(cluster_id, lost, lost)
+        note_snapshot(store, cluster_id, lost)
         with unit.run():
             unit.await_end()
         with unit.run():
@@ -364,8 +364,7 @@ def test_changes_after_a_snapshot_are_not_lost_with_a_leader_that_had_stored_non
     with cluster.client() as client:
         cluster_id = read_cluster_id(client)
         revision = client.put("k", "0")
-        store.objects["app/a.tar.gz"] = b""
-        store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+        note_snapshot(store, cluster_id, revision)
         last = client.put("k", "1")
         with unit.run():
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
@@ -412,8 +411,7 @@ class Rebuilt:
         with cluster.client() as client:
             self.cluster_id = read_cluster_id(client)
         self.shared = self.put("0")
-        store.places["app/before.tar.gz"] = format_place(self.cluster_id, self.shared, self.shared)
-        store.objects["app/before.tar.gz"] = b""
+        note_snapshot(store, self.cluster_id, self.shared)
         cluster.members[0].stop()
         shutil.copytree(self._data, self._copy)
         cluster.start_members()
@@ -619,8 +617,7 @@ def test_changes_keep_the_key_that_they_were_archived_with(
     old, new = (Unit(cluster, tmp_path, store, key) for key in ("the former key", "the next key"))
     with cluster.client() as client:
         cluster_id, revision = read_cluster_id(client), client.put("k", "0")
-        store.objects["app/a.tar.gz"] = b""
-        store.places["app/a.tar.gz"] = format_place(cluster_id, revision, revision)
+        note_snapshot(store, cluster_id, revision)
         for unit, count in ((old, 1), (new, 6)):
             with unit.run():
                 for _ in range(count):
