@@ -29,8 +29,9 @@ from typing import Any, Final
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.histories import name_history
 from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.archives.choice import Present, Restorable
 from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order, read_report
-from etcd_charm.workload.archives.store import ArchiveStore, Restorable
+from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups.object_store import ObjectStore
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import schedule_wake
@@ -263,7 +264,7 @@ class Archiver:
 
     def _list_continued(self, history: str) -> list[Restorable]:
         """The snapshots in the bucket that a history's changes may continue, the newest first."""
-        found = self._store.list_continued(branch=self._order.branch)
+        found = self._store.list_continued(present=Present(self._order.branch))
         return [one for one in found if one.history == history]
 
     def _tell(self, problem: str) -> None:

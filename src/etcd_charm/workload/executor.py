@@ -656,7 +656,7 @@ class LocalWorkload(Workload):
         archiving.keep(self._paths, unit, wanted)
 
     def read_archiver(self) -> ArchiveReport:
-        return archiving.read_report(self._paths.archive)
+        return archiving.judge_report(self._paths, int(time.time()))
 
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         archiving.end(self._paths, unit, brings_rest=brings_rest)

@@ -251,6 +251,7 @@ class Following:
                     ):
                         return
                     watch.request_progress()
+                    self._note_kept()  # etcd before 3.4 gives no sign of life
                 self._take(answers)
         finally:
             ended.set()
@@ -269,12 +270,11 @@ class Following:
             raise answer
         (rows, leases), came_s, second = answer
         collector.take(rows, leases, came_s, second)
-        if collector.wait_s is None:
-            self._note_kept()
+        self._note_kept()
 
     def _note_kept(self) -> None:
-        second = self._collector.find_whole_second()
-        if second:
+        """Say until when all is kept, unless changes wait for their segment."""
+        if self._collector.wait_s is None and (second := self._collector.find_whole_second()):
             self._note(self._collector.next_revision - 1, second)
 
     def _finish(self) -> None:

@@ -539,10 +539,10 @@ class AbsentStore(FakeStore):
             raise NeedsOperator(self.problem)
         return super().list_names(folder)
 
-    def read_all(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
+    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
         if self.problem:
             raise NeedsOperator(self.problem)
-        return super().read_all(names)
+        return super().read_all(names, size_bytes)
 
 
 def archive_until_joined(rebuilt: Rebuilt, value: str) -> None:

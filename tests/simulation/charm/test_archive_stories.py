@@ -1,9 +1,10 @@
-"""Writes, snapshots, rebuilds and new keys in any order: what is called restorable comes back right.
+"""Writes, snapshots, rebuilds, restores and new keys in any order: what comes back is right.
 
 A seed is one story of a bucket. Each value is written once, so a mix of two histories shows.
 """
 
 import random
+import shutil
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,11 +12,12 @@ import pytest
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
-from etcd_charm.cluster.interfaces.histories import make_branch, name_history
+from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archiver import Archiver
+from etcd_charm.workload.archives.choice import Point, Present, Restorable
 from etcd_charm.workload.archives.service import SPOOL
-from etcd_charm.workload.archives.store import ArchiveStore, Restorable
+from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine.paths import Paths
@@ -37,6 +39,8 @@ from tests.unit.etcd_charm.fake_engine import FakeStore
 SEEDS = 60
 STEPS = 25
 KEPT = 3
+POINTS = 8
+"""Restores after each step."""
 
 
 def make_archiver(home: Path, archive: ArchiveStore) -> Archiver:
@@ -58,12 +62,19 @@ class Story:
         self.seconds: dict[Row, int] = {}
         self.has_changed_key = False
         self.branch = ""
+        self.cluster = 1
+        self.raises_revisions = seed % 4 < 2
+        self.floors = {"1": 1}
+        """The revision at which each cluster began."""
+        self.replaced: list[str] = []
+        """The last history of each former cluster."""
+        self.taken_in: dict[str, str] = {}
         self.histories = {self.history: self.rows}
         self.had: dict[int, list[Row]] = {}
         """What the cluster had when a second began."""
         self.history_at: dict[int, str] = {}
-        self.strayed: set[str] = set()
-        """Histories whose folders end with changes of the next one."""
+        self.strayed: dict[str, int] = {}
+        """Histories whose folders have changes of the next one after a revision."""
         self.is_clock_right = seed % 2 == 0
         self.snapshots: dict[str, list[Row]] = {}
         self.homes = homes
@@ -76,7 +87,7 @@ class Story:
 
     @property
     def history(self) -> str:
-        return name_history(1, self.branch)
+        return name_history(self.cluster, self.branch)
 
     def write(self) -> None:
         self.archive.put(self.history, *self.make_segment())
@@ -92,7 +103,7 @@ class Story:
 
     def pack(self, count: int) -> tuple[str, bytes]:
         """The rows after the first so many."""
-        builder = SegmentBuilder(1, make_link(self.rows, count + 1))
+        builder = SegmentBuilder(self.cluster, make_link(self.rows, count + 1))
         for row in self.rows[count:]:
             builder.add([row], self.second, is_late=self.seconds[row] < self.second)
         return name_segment(builder.first, builder.last), builder.finish({})
@@ -101,10 +112,21 @@ class Story:
         name = f"app/etcd-snapshot-{self.second}.tar.gz{ENCRYPTED if self.key else ''}"
         self.store.objects[name] = b"".join(encryption.encrypt([b""], self.key, bytes(16)))
         self.store.places[name] = format_place(
-            1, len(self.rows) + 1, len(self.rows) + 1, self.branch
+            self.cluster, len(self.rows) + 1, len(self.rows) + 1, self.branch
         )
         self.store.made[name] = format_time(self.second)
-        self.snapshots[name] = list(self.rows)
+        self.snapshots[name], self.taken_in[name] = list(self.rows), self.history
+
+    def restore(self) -> None:
+        """Another cluster goes on from a snapshot; rows without a value stand for a jump."""
+        rows = self.rng.choice([[], *self.snapshots.values()])
+        end = max(map(len, self.histories.values())) + 3 if self.raises_revisions else 0
+        self.rows = [*rows, *((revision << 21, b"") for revision in range(len(rows) + 2, end))]
+        self.replaced.append(self.history)
+        self.cluster += 1
+        self.floors[f"{self.cluster:x}"] = len(self.rows) + 1
+        self.histories[self.history] = self.rows
+        assert self.archive.begin(self.history)
 
     def rebuild_unheard(self) -> None:
         """The bucket is away from one rebuild to another one."""
@@ -117,7 +139,8 @@ class Story:
 
     def begin_branch(self) -> int:
         """The survivor has applied less than it has, or does not tell; return how many rows it has."""
-        count = self.rng.choice((len(self.rows), self.rng.randrange(len(self.rows) + 1)))
+        fewest = self.floors[f"{self.cluster:x}"] - 1
+        count = self.rng.choice((len(self.rows), self.rng.randrange(fewest, len(self.rows) + 1)))
         self.rows = self.rows[:count]
         shared = self.rng.choice((0, count + 1, count + 1, self.rng.randrange(count + 2)))
         behind_s = 0 if self.is_clock_right else self.rng.choice((0, 99))
@@ -191,7 +214,7 @@ class Story:
         segment = self.make_segment()
         for one in (history, self.history):
             self.archive.put(one, *segment)
-        self.strayed.add(history)
+        self.strayed[history] = count + 1
 
     def change_key(self) -> None:
         self.has_changed_key = True
@@ -211,32 +234,61 @@ class Story:
         changes = History(folder, found.base.revision).rows(found.last_revision, *own[-1:])
         assert [*own, *changes] == whole[: found.last_revision - 1]
         if found.base.history == found.history:
+            assert self.restore_to(Point(0, found.last_revision, found.base.snapshot_id))
             assert found.last_revision - 1 == len(whole)
-        assert bool(found.ended_s) == (found.history != self.history)
+        if parse_history(found.history).cluster == f"{self.cluster:x}":
+            assert bool(found.ended_s) == (found.history != self.history)
         is_dated = found.base.history == found.history == name_history(1)
         if own and found.chain[0].first <= found.base.revision and not self.has_changed_key:
             made = self.seconds[own[-1]]
             assert self.archive.has_changes_of(found, made) or not is_dated
             assert not self.archive.has_changes_of(found, made + 1)
 
-    def check_time(self, second: int, folder: Path) -> None:
-        """A restore gives what the cluster had, or refuses."""
-        for number, found in enumerate(self.archive.list_restorable(second=second)):
-            assert found.history == self.history_at[second] or not found.is_end_known
-            if found.base.made_at < format_time(second) and self.archive.has_key(found):
-                changes = folder / str(number)
-                changes.mkdir(parents=True)
-                with suppress(ArchiveError, NeedsOperator):
-                    self.archive.fetch(found, changes, second=second)
-                    revision = found.base.revision
-                    if not found.base.is_state_at(second, changes):
-                        revision = History(changes, revision).find_revision(second)
-                    assert self.histories[found.history][: revision - 1] == self.had[second]
-                with suppress(ArchiveError, NeedsOperator):
-                    revision = len(self.had[second]) + 1
-                    self.archive.fetch(found, changes, revision=revision, second=second)
-                    rows = list(History(changes, found.base.revision).rows(revision))
-                    assert set(rows) <= set(self.histories[found.history])
+    def restore_to(self, point: Point) -> list[Row] | None:
+        """What the action restores; nothing if it refuses."""
+        present = Present(self.branch, None if self.raises_revisions else f"{self.cluster:x}")
+        shutil.rmtree(changes := self.homes / "restored", ignore_errors=True)
+        changes.mkdir(parents=True)
+        try:
+            found = self.archive.choose(point, KEPT, present)
+            revision = self.archive.fetch_until(found, point, changes)
+            history = History(changes, found.base.revision)
+            history.demand(revision := revision or history.find_revision(point.second))
+            own = self.snapshots[found.base.snapshot_id]
+            return [*own, *history.rows(revision, *own[-1:])]
+        except (ArchiveError, NeedsOperator):
+            return None
+
+    def draw_point(self) -> Point:
+        """Times are asked for only where the clocks were right."""
+        second = self.rng.choice((0, self.rng.choice(list(self.had)))) * self.is_clock_right
+        revision = self.rng.randrange(1, max(map(len, self.histories.values())) + 3)
+        named = self.rng.choice(("", self.rng.choice(["", *self.snapshots])))
+        return Point(second, self.rng.choice((0, revision)) if second else revision, named)
+
+    def check_point(self, point: Point) -> None:
+        """A restore gives what the manual says, or refuses."""
+        restored = self.restore_to(point)
+        if restored is not None and point.revision:
+            meant = self.list_meant(point)
+            assert restored in [self.histories[one][: point.revision - 1] for one in meant]
+        elif restored is not None:
+            assert restored == self.had[point.second]
+
+    def list_meant(self, point: Point) -> list[str]:
+        """The histories that a revision may be taken from."""
+        meant = self.history_at[point.second] if point.second else self.history
+        cluster = parse_history(meant).cluster
+        if not point.snapshot_id:
+            is_former = self.raises_revisions and point.revision <= self.floors[cluster]
+            return [meant, *(self.replaced if is_former else ())]
+        taken_in = self.taken_in[point.snapshot_id]
+        if not point.second:
+            end = self.strayed.get(taken_in) or find_end(self.archive.list_segments(taken_in))
+            return [taken_in] if point.revision <= end else list(self.histories)
+        is_known = any(one.history == meant for one in self.archive.list_continued())
+        is_own = cluster == parse_history(taken_in).cluster
+        return [meant] if is_known and is_own else list(self.histories)
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -245,12 +297,12 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
     steps += (story.lose_leader, story.come_back, story.join, story.rebuild_unheard)
-    steps += (story.miss_rebuild,)
-    for step in story.rng.choices(steps, weights=(6, 3, 1, 1, 1, 1, 1, 1, 0.5, 0.5), k=STEPS):
+    steps += (story.miss_rebuild, story.restore)
+    for step in story.rng.choices(steps, (6, 3, 1, 1, 1, 1, 1, 1, 0.5, 0.5, 0.7), k=STEPS):
         story.tick()
         step()
-    for second in story.had if story.is_clock_right else ():
-        story.check_time(second, tmp_path / f"at {second}")
+        for _ in range(POINTS):
+            story.check_point(story.draw_point())
     story.come_back()
     story.join()
     for number, found in enumerate(story.archive.list_restorable()):

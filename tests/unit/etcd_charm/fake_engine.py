@@ -105,9 +105,6 @@ class FakeStore:
     def read_place(self, snapshot_id: str) -> str:
         return self.places.get(snapshot_id, "")
 
-    def read_start(self, name: str, size_bytes: int) -> bytes:
-        return self.objects[name][:size_bytes]
-
     def list_names(self, folder: str) -> list[str]:
         prefix = f"{folder}/"
         return [
@@ -119,11 +116,11 @@ class FakeStore:
             raise NeedsOperator(self.problem)
         self.objects[name] = data
 
-    def read_all(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
+    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
         for name in names:
             if name not in self.objects:
                 raise NeedsOperator("there is no such snapshot")
-            yield name, self.objects[name]
+            yield name, self.objects[name][: size_bytes or None]
 
     def remove(self, names: Iterable[str]) -> None:
         for name in names:

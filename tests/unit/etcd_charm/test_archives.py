@@ -1,5 +1,6 @@
 """Archived changes: who archives, what the bucket then has, and the way back to a time."""
 
+import os
 import shutil
 import sys
 from dataclasses import replace
@@ -15,12 +16,13 @@ from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
+from etcd_charm.workload.archives.choice import Point
 from etcd_charm.workload.archives.service import replay
 from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
-from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
 from etcdwire.changes.segments import (
@@ -122,6 +124,22 @@ def test_an_archiver_that_a_signal_ends_starts_again(collects, when, tmp_path, m
     assert f"Restart={when}\n" in paths.find_unit_file(service.SERVICE).read_text()
 
 
+def test_an_archiver_that_says_nothing_is_reported(tmp_path, monkeypatch):
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    monkeypatch.setattr(host, "run_program", note_commands(paths, "multi-user.target")[1])
+    assert service.judge_report(paths, NOON) == ArchiveReport()
+    service.keep(paths, "etcd/0", ORDER)
+    os.utime(paths.archive / service.ORDER, (NOON, NOON))
+    late_s = ORDER.age_s + service.SILENT_S
+    for since_s in (NOON, NOON + 500):
+        assert service.judge_report(paths, since_s + late_s - 1) == ArchiveReport()
+        report = service.judge_report(paths, since_s + late_s)
+        assert (report.since_s, "journalctl -u etcd-archive" in report.problem) == (since_s, True)
+        charm_metrics.show_archive(paths, NOON + 500)
+    service.keep(paths, "etcd/0", replace(ORDER, collects=False))
+    assert service.judge_report(paths, 1 << 40) == ArchiveReport()
+
+
 def test_a_unit_that_is_blocked_archives_while_it_leads(bench, monkeypatch):
     """Its member serves, so nothing else would say that nobody archives."""
 
@@ -217,6 +235,15 @@ def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, t
     assert list_spans(tmp_path) == [Span(41, 50)]
 
 
+def test_changes_that_had_another_key_for_a_while_are_not_restorable(store):
+    """So it is after a snapshot with an older key was verified."""
+    archive = ArchiveStore(store, "app", KEY)
+    for first, key in ((31, KEY), (41, KEY + "x"), (51, KEY)):
+        span = (first, first + 9)
+        ArchiveStore(store, "app", key).put("1", name_segment(*span), make_segment(*span))
+        assert archive.has_key(archive.list_restorable()[0]) == (first == 31)
+
+
 def test_questions_about_what_was_listed_list_nothing_again(store, monkeypatch):
     """A folder has thousands of segments, and there is a question for each snapshot."""
     archive = ArchiveStore(store, "app")
@@ -260,8 +287,8 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
     join(1, 20)
     reading = store.read_all
 
-    def read_beside_an_archiver(names):
-        for one in reading(names):
+    def read_beside_an_archiver(*asked):
+        for one in reading(*asked):
             yield one
             join(11, 40)
 
@@ -300,9 +327,11 @@ def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
 def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, tmp_path):
     """The archive lacks its last change, and so the time of that."""
     store.made["app/etcd-snapshot-2.tar.gz"] = format_time(NOON + 15)
-    (tmp_path / name_segment(21, 30)).write_bytes(make_segment(21, 30))
-    base = ArchiveStore(store, "app").list_restorable()[0].base
-    assert [base.is_state_at(NOON + second, tmp_path) for second in (15, 16)] == [False, True]
+    del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
+    archive = ArchiveStore(store, "app")
+    found = archive.list_restorable()[0]
+    points = (Point(NOON + second) for second in (15, 16))
+    assert [archive.fetch_until(found, point, tmp_path) for point in points] == [0, 20]
 
 
 def set_aside(store: FakeStore) -> None:
@@ -426,7 +455,7 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
     b, state = related(bench)
     set_aside(store)
     b.engine.store = place_in(state, store)
-    with pytest.raises(testing.ActionFailed, match="see the result restorable"):
+    with pytest.raises(testing.ActionFailed, match=r"before a rebuild.*add id=.*snapshot-1"):
         act(b, state, "restore", revision=12)
     listed = act(b, state, "list-snapshots")["restorable"]
     snapshot_id = listed.partition("needs id=")[2].split()[0]
@@ -646,6 +675,11 @@ def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):
         ({"revision": -1}, "revision is between 1 and"),
         ({"revision": 0}, "revision is between 1 and"),
         ({"time": ""}, "time is empty"),
+        ({"time": "1970-01-01 00:00", "revision": 12}, "before any snapshot"),
+        (
+            {"revision": 12, "id": "app/etcd-snapshot-9.tar.gz"},
+            "has no changes from app/etcd-snap",
+        ),
         ({"id": " "}, "id is empty"),
         ({"path": ""}, "path is empty"),
         ({"revision": 4}, "see the result restorable"),

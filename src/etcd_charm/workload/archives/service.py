@@ -22,7 +22,7 @@ from etcd_charm.workload.backups import room, snapshots
 from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.engines.service import is_enabled, reload_units
-from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SUFFIX
 
@@ -34,6 +34,8 @@ REPORT: Final = "report.json"
 SPOOL: Final = "changes"
 """A folder for each history."""
 REPLAY_S: Final = 1800.0
+SILENT_S: Final = 180
+"""Beyond the age of a segment. An archiver that works shows its progress each minute."""
 
 
 def read_order(path: Path) -> Archiving:
@@ -51,6 +53,19 @@ def read_report(home: Path) -> ArchiveReport:
         return ArchiveReport(**json.loads((home / REPORT).read_text()))
     except (OSError, ValueError, TypeError):
         return ArchiveReport()
+
+
+def judge_report(paths: Paths, now_s: int) -> ArchiveReport:
+    """Return how the archiver is. One that is stopped, hangs or keeps crashing says nothing itself."""
+    report, file = read_report(paths.archive), paths.archive / ORDER
+    if report.problem or not file.is_file():
+        return report
+    order = read_order(file)
+    since_s = max(charm_metrics.read_archive(paths), int(file.stat().st_mtime))
+    if not order.collects or now_s - since_s < order.age_s + SILENT_S:
+        return report
+    problem = f"the archiver is behind, or does not run: see journalctl -u {SERVICE}"
+    return replace(report, since_s=since_s, problem=problem)
 
 
 def keep(paths: Paths, unit: str, wanted: Archiving) -> None:

@@ -7,11 +7,11 @@ can be restored without a look into any object. No object is ever moved.
 
 import math
 import os
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import takewhile, zip_longest
+from itertools import takewhile
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED
@@ -21,6 +21,16 @@ from etcd_charm.cluster.interfaces.histories import (
     list_shared,
     name_history,
     parse_history,
+)
+from etcd_charm.workload.archives.choice import (
+    NO_SNAPSHOT,
+    UNKNOWN,
+    Base,
+    Point,
+    Present,
+    Restorable,
+    list_candidates,
+    list_distinct,
 )
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import open_sparing
@@ -38,7 +48,6 @@ from etcdwire.changes.segments import (
     name_segment,
     parse_name,
 )
-from etcdwire.data_classes import frozen
 from kvclient.archive.chain import find_chain
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time
@@ -52,74 +61,25 @@ Folders = dict[str, dict[Span, str]]
 """The names of segments by their revisions, for each history."""
 
 
-@frozen
-class Base:
-    """A snapshot that changes may continue."""
+def _is_state_at(base: Base, second: int, changes: Path) -> bool:
+    """Whether a time lies between a snapshot and the first later change in a folder.
 
-    snapshot_id: str
-    made_at: str
-    revision: int
-    last_revision: int
-    """It was taken at one of these or between them."""
-    history: str
-    """In which it was taken."""
+    The changes alone do not know that: the snapshot's own revision may be older than they are.
+    A snapshot of that very second may have changes that were made within it.
 
-    def is_part_of(self, history: str, known: Collection[str]) -> bool:
-        """Whether a history has all its changes."""
-        shared = list_shared(history, known).get(self.history, 0)
-        return history == self.history or 0 < self.last_revision <= shared
-
-    def is_state_at(self, second: int, changes: Path) -> bool:
-        """Whether a time lies between the snapshot and the first later change in a folder.
-
-        The changes alone do not know that: the snapshot's own revision may be older than they are.
-        A snapshot of that very second may have changes that were made within it.
-
-        Raises:
-            NeedsOperator: the segment with that change is damaged.
-        """
-        span = next((one for one in list_spans(changes) if one.last > self.revision), None)
-        if span is None or self.made_at >= format_time(second):
-            return False
-        name = name_segment(*span)
-        try:
-            moments = decode_segment((changes / name).read_bytes()).moments
-        except SegmentError as error:
-            raise NeedsOperator(f"{name} {error}") from error
-        first = next(moment for moment in moments if moment.revision > self.revision)
-        return first.second >= second and not first.is_late
-
-
-@frozen
-class Restorable:
-    """What a restore may name: every revision from a snapshot to the end of a history."""
-
-    base: Base
-    history: str
-    ended_s: int
-    """By when the cluster went on with another one; 0 if it has not."""
-    is_end_known: bool
-    """If not, it may have done so earlier."""
-    chain: tuple[Span, ...]
-    segments: Mapping[Span, str]
-    """Their names, as they were listed. One that is joined stays until the next join."""
-
-    @property
-    def last_revision(self) -> int:
-        """The end."""
-        return self.chain[-1].last if self.chain else self.base.revision
-
-    def was_present_at(self, second: int) -> bool:
-        """Whether the cluster had this history when a second began.
-
-        A later one does not show what was lost before it began: it has no change for that time. It had
-        begun when a snapshot was taken in it, whatever the clock of its rebuild said.
-        """
-        own = parse_history(self.history)
-        base = self.base
-        has_snapshot = self.history == base.history and base.made_at < format_time(second)
-        has_begun = has_snapshot or (own is not None and own.begun_s < second)
-        return has_begun and (not self.ended_s or second <= self.ended_s)
+    Raises:
+        NeedsOperator: the segment with that change is damaged.
+    """
+    span = next((one for one in list_spans(changes) if one.last > base.revision), None)
+    if span is None or base.made_at >= format_time(second):
+        return False
+    name = name_segment(*span)
+    try:
+        moments = decode_segment((changes / name).read_bytes()).moments
+    except SegmentError as error:
+        raise NeedsOperator(f"{name} {error}") from error
+    first = next(moment for moment in moments if moment.revision > base.revision)
+    return first.second >= second and not first.is_late
 
 
 def _gather_segments(history: str, folders: Folders) -> dict[Span, str]:
@@ -163,6 +123,8 @@ class ArchiveStore:
         self._key = key
         self._salt = os.urandom(encryption.SALT_BYTES)
         self._replaced: list[str] = []
+        self._opened: set[str] = set()
+        """Objects that are known to have the key."""
 
     def _name(self, history: str) -> str:
         return f"{self._folder}/{CHANGES}/{history}"
@@ -236,17 +198,17 @@ class ArchiveStore:
         return bases, {base.history: {} for base in bases} | folders
 
     def list_continued(
-        self, kept: int = 0, snapshot_id: str = "", branch: str = ""
+        self, kept: int = 0, snapshot_id: str = "", present: Present = UNKNOWN
     ) -> list[Restorable]:
         """Return the snapshots, the newest first, each with every history that it is part of.
 
         Those come in the order in which the cluster had them. ``kept``: for how many snapshots
-        changes are kept. ``branch``: the present one, which the bucket may not know yet.
+        changes are kept.
         """
         bases, folders = self._list_bases(max(kept, LOOKED_AT), snapshot_id)
         for base in bases:
-            if branch and (own := parse_history(base.history)):
-                folders.setdefault(name_history(int(own.cluster, 16), branch), {})
+            if present.branch and (own := parse_history(base.history)):
+                folders.setdefault(name_history(int(own.cluster, 16), present.branch), {})
         ends = {history: find_end_s(history, folders) for history in folders}
         segments = {
             history: _gather_segments(history, folders)
@@ -261,6 +223,7 @@ class ArchiveStore:
                 known[history],
                 tuple(find_chain(own, base.revision)),
                 own,
+                present.has_replaced(history),
             )
             for base in bases
             for history, own in segments.items()
@@ -289,20 +252,21 @@ class ArchiveStore:
                 return ours != _read_changes(self._open(name, data), both)
         return False
 
-    def list_restorable(
-        self, kept: int = 0, snapshot_id: str = "", branch: str = "", second: int = 0
-    ) -> list[Restorable]:
-        """The same, where changes follow the snapshot that the next history does not have as well.
+    def list_restorable(self, kept: int = 0, present: Present = UNKNOWN) -> list[Restorable]:
+        """Return the snapshots that changes follow, as `list_distinct` leaves them."""
+        return list_distinct(self.list_continued(kept, present=present))
 
-        With a second, only histories that the cluster had then.
+    def choose(self, point: Point, kept: int = 0, present: Present = UNKNOWN) -> Restorable:
+        """Return the newest snapshot before a point, or the one that it names, with its history.
+
+        Raises:
+            NeedsOperator: there is none.
         """
-        found = self.list_continued(kept, snapshot_id, branch)
-        found = [one for one in found if not second or one.was_present_at(second)]
-        return [
-            one
-            for one, later in zip_longest(found, found[1:])
-            if one.last_revision > one.base.revision and not (later and _is_within(one, later))
-        ]
+        continued = self.list_continued(kept, point.snapshot_id, present)
+        for one in list_candidates(continued, point):
+            if point.revision or not self.has_changes_of(one, point.second):
+                return one
+        raise NeedsOperator(NO_SNAPSHOT)
 
     def has_changes_of(self, found: Restorable, second: int) -> bool:
         """Whether the archive shows that a snapshot may have changes of a second, or later ones.
@@ -321,17 +285,19 @@ class ArchiveStore:
         return False
 
     def has_key(self, found: Restorable) -> bool:
-        """Whether the key opens a snapshot, and the first and the last encrypted changes after it."""
+        """Whether the key opens a snapshot and all changes after it: it may have been another in between."""
         base = found.base
         later = [found.segments[span] for span in found.chain if span.last > base.revision]
-        closed = [name for name in later if name.endswith(ENCRYPTED)]
-        return all(map(self._has_key, (base.snapshot_id, *closed[:1], *closed[-1:])))
+        self._opened.intersection_update(found.segments.values())
+        return self._opens((base.snapshot_id,)) and self._opens(reversed(later))
 
-    def _has_key(self, name: str) -> bool:
-        if not name.endswith(ENCRYPTED):
-            return True
-        start = self._objects.read_start(name, encryption.HEADER_BYTES)
-        return not encryption.has_another_key(start, self._key)
+    def _opens(self, names: Iterable[str]) -> bool:
+        asked = [name for name in names if name.endswith(ENCRYPTED) and name not in self._opened]
+        for name, start in self._objects.read_all(asked, encryption.HEADER_BYTES):
+            if encryption.has_another_key(start, self._key):
+                return False
+            self._opened.add(name)
+        return True
 
     def read_end(self, found: Restorable) -> Header:
         """Return what the last segment that continues a snapshot says of itself.
@@ -342,6 +308,25 @@ class ArchiveStore:
         name = found.segments[found.chain[-1]]
         ((_, data),) = self._objects.read_all((name,))
         return _cut(name, self._open(name, data), found.last_revision)[0]
+
+    def fetch_snapshot(self, found: Restorable, stream: IO[bytes]) -> None:
+        """Write the snapshot that changes continue.
+
+        Raises:
+            NeedsOperator: it is damaged, or there is another key.
+        """
+        self._objects.get(found.base.snapshot_id, stream, self._key)
+
+    def fetch_until(self, found: Restorable, point: Point, target: Path) -> int:
+        """Write the segments up to a point; return its revision, or 0 if their replay has to find it.
+
+        Raises:
+            NeedsOperator: as `fetch`.
+        """
+        self.fetch(found, target, revision=point.revision, second=point.second)
+        if not point.revision and _is_state_at(found.base, point.second, target):
+            return found.base.revision
+        return point.revision
 
     def fetch(
         self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
@@ -364,7 +349,7 @@ class ArchiveStore:
             lasts = {segments[span]: span.last for span in chain}
             try:
                 is_spare = bool(names) and not reached and chain[0].last == found.base.revision
-                if is_spare and not self._has_key(names[0]):
+                if is_spare and not self._opens(names[:1]):
                     del names[0]  # the snapshot has its changes, and a newer key
                 for name, data in self._objects.read_all(names):
                     header, opened = _cut(name, self._open(name, data), lasts[name])
@@ -443,12 +428,6 @@ def _find_last_seen(name: str, segment: bytes, second: int) -> int:
         raise NeedsOperator(f"{name} {error}") from error
     seen = takewhile(lambda moment: moment.second <= second, moments)
     return max((moment.revision for moment in seen), default=0)
-
-
-def _is_within(one: Restorable, later: Restorable) -> bool:
-    """Whether a later history continues the same snapshot with the same objects, and maybe more."""
-    shared = later.segments
-    return one.base == later.base and all(one.segments[s] == shared.get(s) for s in one.chain)
 
 
 def _read_changes(data: bytes, span: Span) -> list[Row]:

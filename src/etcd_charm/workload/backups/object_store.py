@@ -207,12 +207,6 @@ class ObjectStore(SnapshotStore):
             found = client.stat_object(self._bucket.name, self._name(snapshot_id))
         return str((found.metadata or {}).get(f"x-amz-meta-{PLACE}", ""))
 
-    def read_start(self, name: str, size_bytes: int) -> bytes:
-        with self._connect() as client:
-            answer = client.get_object(self._bucket.name, self._name(name), length=size_bytes)
-            with closing(answer):
-                return answer.read(size_bytes)
-
     def list_names(self, folder: str) -> list[str]:
         prefix = self._name(f"{folder}/")
         with self._connect() as client:
@@ -240,8 +234,8 @@ class ObjectStore(SnapshotStore):
             if not self._has_stored(client, name, sent):
                 raise NeedsOperator(f"{self._place}: it reported success, but lacks what was sent")
 
-    def read_all(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
-        """Give the content of small objects, in their order and some at a time.
+    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
+        """Give small objects, or the first bytes of any, in their order and some at a time.
 
         Raises:
             NeedsOperator: one is not there.
@@ -249,8 +243,9 @@ class ObjectStore(SnapshotStore):
         with self._connect() as client, ThreadPoolExecutor(READERS) as pool:
 
             def read(name: str) -> tuple[str, bytes]:
-                with closing(client.get_object(self._bucket.name, self._name(name))) as answer:
-                    return name, answer.read()
+                answer = client.get_object(self._bucket.name, self._name(name), length=size_bytes)
+                with closing(answer):
+                    return name, answer.read(size_bytes or None)
 
             waiting = iter(names)
             while some := list(islice(waiting, READERS)):

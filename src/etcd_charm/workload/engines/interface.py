@@ -363,17 +363,14 @@ class SnapshotStore(Protocol):
     def read_place(self, snapshot_id: str) -> str:
         """Return where in a cluster's history a snapshot is; empty where it does not say."""
 
-    def read_start(self, name: str, size_bytes: int) -> bytes:
-        """Return the first bytes of an object."""
-
     def list_names(self, folder: str) -> list[str]:
         """Return the names of all objects in a folder and below, without the folder's."""
 
     def write(self, name: str, data: bytes) -> None:
         """Store a small object."""
 
-    def read_all(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
-        """Give the content of small objects, in their order."""
+    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
+        """Give small objects, or the first bytes of any, in their order."""
 
     def remove(self, names: Iterable[str]) -> None:
         """Delete objects; one that is gone is no error."""

@@ -78,6 +78,14 @@ def show_archive(paths: Paths, until_s: int) -> None:
     host.write_file(paths.archive_metrics, page, mode=0o644)
 
 
+def read_archive(paths: Paths) -> int:
+    """Return the second that `show_archive` was given last; 0 if none is shown."""
+    try:
+        return int(paths.archive_metrics.read_text().split()[-1])
+    except (OSError, ValueError, IndexError):
+        return 0
+
+
 def render_script(paths: Paths) -> str:
     """Return the script that answers one request: it reads the head, whatever it asks for."""
     return (
