@@ -244,20 +244,15 @@ class LocalWorkload(Workload):
         host.write_file(self._paths.config, files.config, mode=0o640, group=USER)
         host.write_file(self._paths.environment, files.environment, mode=0o600)
         host.write_file(self._paths.wake, files.wake, mode=0o755)
-        had_watch = self._paths.watch.is_file()
-        if host.write_file(self._paths.watch, files.watch, mode=0o755) and had_watch:
-            service.renew_watch()
         if files.audit_rotation:
             host.write_file(self._paths.audit_rotation, files.audit_rotation, mode=0o644)
         else:
             self._paths.audit_rotation.unlink(missing_ok=True)
-        units = {engine.service: files.unit_file, service.WATCH: files.watch_unit}
-        written = [
-            host.write_file(self._paths.find_unit_file(name), text, mode=0o644)
-            for name, text in units.items()
-        ]
-        if any(written):
-            service.reload_units()
+        texts = {engine.service: files.unit_file, service.WATCH: files.watch_unit}
+        units = {self._paths.find_unit_file(name): (text, 0o644) for name, text in texts.items()}
+        service.keep_files(self._paths, "engine", units, service.reload_units)
+        script = {self._paths.watch: (files.watch, 0o755)}
+        service.keep_files(self._paths, service.WATCH, script, service.renew_watch)
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         memory = self._memory.load()
@@ -417,8 +412,9 @@ class LocalWorkload(Workload):
         if self._target is not None:
             self._move_data(self._target)
         self._write_config(is_starting=True)
-        self._remember_start()
-        if not self._service.restart():
+        # The files count once the former process is gone. A full disk fails here, while it serves.
+        self._memory.change(started_with="")
+        if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")
 
     def _move_data(self, target: Path) -> None:

@@ -86,7 +86,8 @@ class Machine:
     def stop(self):
         self.told.append("stop")
 
-    def restart(self):
+    def restart(self, when_stopped):
+        when_stopped()
         self.told.append("restart")
         return self.starts
 
@@ -102,6 +103,7 @@ def machine(paths, authorities, monkeypatch):
 
 def test_the_watch_of_a_refreshed_charm_runs_without_a_restart_of_the_member(machine):
     machine.workload._write_config()
+    machine.renewed.clear()
     machine.workload._write_config()
     assert not machine.renewed
     machine.paths.watch.write_text("# of an earlier charm")

@@ -21,15 +21,13 @@ from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.workload.backups import room, snapshots
 from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
-from etcd_charm.workload.engines.service import is_enabled, reload_units
+from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SUFFIX
 
 SERVICE: Final = "etcd-archive"
 ORDER: Final = "order.json"
-STARTED: Final = "started"
-"""Names the order that the service was started with: a hook may end between the two."""
 REPORT: Final = "report.json"
 SPOOL: Final = "changes"
 """A folder for each history."""
@@ -71,19 +69,16 @@ def judge_report(paths: Paths, now_s: int) -> ArchiveReport:
 def keep(paths: Paths, unit: str, wanted: Archiving) -> None:
     """Have the service do what is wanted; it restarts when that, its certificate or its code changes."""
     order = json.dumps(asdict(wanted) | {"reads": _hash_files(paths)})
-    text, started = _render(paths, unit, collects=wanted.collects), paths.archive / STARTED
-    digest = hashlib.sha256(f"{order}{text}".encode()).hexdigest()
+    file, text = paths.find_unit_file(SERVICE), _render(paths, unit, collects=wanted.collects)
     host.ensure_directory(paths.archive, mode=0o700)
-    changed = host.write_file(paths.archive / ORDER, order, mode=0o600)
-    file = paths.find_unit_file(SERVICE)
-    changed |= host.write_file(file, text, mode=0o644)
-    changed |= not started.is_file() or started.read_text() != digest
-    if not changed and is_enabled(file, "multi-user.target"):
-        return
-    reload_units()
-    host.run_program(["systemctl", "enable", "--quiet", file.name])
-    host.run_program(["systemctl", "restart", "--no-block", SERVICE])
-    host.write_file(started, digest, mode=0o600)
+
+    def restart() -> None:
+        reload_units()
+        host.run_program(["systemctl", "enable", "--quiet", file.name])
+        host.run_program(["systemctl", "restart", "--no-block", SERVICE])
+
+    files = {paths.archive / ORDER: (order, 0o600), file: (text, 0o644)}
+    keep_files(paths, SERVICE, files, restart, is_due=not is_enabled(file, "multi-user.target"))
 
 
 def end(paths: Paths, unit: str, *, brings_rest: bool) -> None:

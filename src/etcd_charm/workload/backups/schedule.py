@@ -8,7 +8,12 @@ import contextlib
 from pathlib import Path
 
 from etcd_charm.cluster.settings import Problem
-from etcd_charm.workload.engines.service import is_enabled, list_dispatch_command, reload_units
+from etcd_charm.workload.engines.service import (
+    is_enabled,
+    keep_files,
+    list_dispatch_command,
+    reload_units,
+)
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
@@ -69,17 +74,16 @@ def keep_timer(paths: Paths, unit: str, calendar: str) -> None:
         f"[Unit]\nDescription=Snapshots of {unit}\n\n[Timer]\nOnCalendar={calendar}\n"
         f"RandomizedDelaySec={SPREAD_S}\n\n[Install]\nWantedBy=timers.target\n"
     )
-    is_same = timer.is_file() and timer.read_text() == text
-    if is_same and is_enabled(timer, "timers.target"):
-        return
     command = list_dispatch_command(unit, paths.charm, EVENT)
     words = " ".join(host.quote_for_systemd(word) for word in command)
-    host.write_file(
-        service,
-        f"[Unit]\nDescription=A snapshot by {unit}\n\n[Service]\nType=oneshot\nExecStart={words}\n",
-        mode=0o644,
+    job = (
+        f"[Unit]\nDescription=A snapshot by {unit}\n\n[Service]\nType=oneshot\nExecStart={words}\n"
     )
-    host.write_file(timer, text, mode=0o644)
-    reload_units()
-    host.run_program(["systemctl", "enable", "--quiet", "--now", timer.name])
-    host.run_program(["systemctl", "restart", timer.name])
+
+    def restart() -> None:
+        reload_units()
+        host.run_program(["systemctl", "enable", "--quiet", "--now", timer.name])
+        host.run_program(["systemctl", "restart", timer.name])
+
+    files = {service: (job, 0o644), timer: (text, 0o644)}
+    keep_files(paths, timer.name, files, restart, is_due=not is_enabled(timer, "timers.target"))

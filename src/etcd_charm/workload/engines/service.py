@@ -9,9 +9,11 @@ import contextlib
 import os
 import time
 import uuid
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.paths import Paths
 
 START_WAIT_S = 30.0
 """Recovery of a large data directory takes longer; a timer looks again then."""
@@ -128,10 +130,34 @@ class Service:
         state = host.read_properties(self.name, "LoadState").get("LoadState", "")
         return state not in ("", "not-found")
 
-    def restart(self) -> bool:
+    def restart(self, when_stopped: Callable[[], None]) -> bool:
         """Stop and start the engine; return whether it was ready within the bounded wait."""
         host.stop_service(self.name)
+        when_stopped()
         return self.start()
+
+
+def keep_files(
+    paths: Paths,
+    name: str,
+    files: Mapping[Path, tuple[str, int]],
+    tell: Callable[[], None],
+    *,
+    is_due: bool = False,
+) -> None:
+    """Write files, each with its text and mode, and `tell` systemd if one differed or it `is_due`.
+
+    A hook may end between the two, and the next one would find nothing to change. So a mark of that
+    name is there from before the first change until systemd has been told.
+    """
+    mark = paths.untold / name
+    if is_due or not all(host.has_content(file, text) for file, (text, _) in files.items()):
+        host.write_file(mark, "", mode=0o644)
+    for file, (text, mode) in files.items():
+        host.write_file(file, text, mode=mode)
+    if mark.exists():
+        tell()
+        mark.unlink()
 
 
 def is_enabled(file: Path, target: str) -> bool:

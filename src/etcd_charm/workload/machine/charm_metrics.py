@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import SnapshotRecord
-from etcd_charm.workload.engines.service import is_enabled, reload_units
+from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
 
@@ -129,31 +129,29 @@ def keep_page(paths: Paths, unit: str, port: int, figures: Mapping[str, int]) ->
         return
     host.write_file(paths.metrics, render_page(figures), mode=0o644)
     host.write_file(script, render_script(paths), mode=0o755)
-    written = [
-        host.write_file(
-            listener,
-            f"[Unit]\nDescription=Metrics of the charm of unit {unit}\n\n[Socket]\n"
-            f"ListenStream=127.0.0.1:{port}\nAccept=yes\nMaxConnections=16\n\n"
-            "[Install]\nWantedBy=sockets.target\n",
-            mode=0o644,
-        ),
-        host.write_file(
-            service,
-            f"[Unit]\nDescription=A scrape of the charm of unit {unit}\n"
-            f"CollectMode=inactive-or-failed\n\n[Service]\nExecStart=-{script}\nUser={USER}\n"
-            f"StandardInput=socket\nStandardError=journal\nRuntimeMaxSec={ANSWER_S}\n"
-            "LogLevelMax=warning\nNoNewPrivileges=true\nProtectSystem=strict\n",
-            mode=0o644,
-        ),
-    ]
-    if any(written) or not is_enabled(listener, "sockets.target"):
+    socket = (
+        f"[Unit]\nDescription=Metrics of the charm of unit {unit}\n\n[Socket]\n"
+        f"ListenStream=127.0.0.1:{port}\nAccept=yes\nMaxConnections=16\n\n"
+        "[Install]\nWantedBy=sockets.target\n"
+    )
+    scrape = (
+        f"[Unit]\nDescription=A scrape of the charm of unit {unit}\n"
+        f"CollectMode=inactive-or-failed\n\n[Service]\nExecStart=-{script}\nUser={USER}\n"
+        f"StandardInput=socket\nStandardError=journal\nRuntimeMaxSec={ANSWER_S}\n"
+        "LogLevelMax=warning\nNoNewPrivileges=true\nProtectSystem=strict\n"
+    )
+
+    def restart() -> None:
         reload_units()
         try:
             host.run_program(["systemctl", "enable", "--quiet", listener.name])
             host.run_program(["systemctl", "restart", listener.name])
         except host.ProgramFailed as error:
-            listener.unlink()  # so that the next hook tries again
+            listener.unlink()  # the port is not ours: see `read_port`
             raise NeedsOperator(
                 f"no metrics at port {port} of the loopback address, which another program may "
                 "have: choose another metrics-port"
             ) from error
+
+    files = {listener: (socket, 0o644), service: (scrape, 0o644)}
+    keep_files(paths, NAME, files, restart, is_due=not is_enabled(listener, "sockets.target"))

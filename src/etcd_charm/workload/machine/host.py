@@ -236,6 +236,12 @@ def read_properties(service: str, *names: str) -> Mapping[str, str]:
     return {name: value for name, _, value in pairs}
 
 
+def has_content(path: Path, content: str | bytes) -> bool:
+    """Whether a file is there and says this."""
+    data = content.encode() if isinstance(content, str) else content
+    return path.is_file() and path.read_bytes() == data
+
+
 def write_file(
     path: Path, content: str | bytes, *, mode: int, user: str = "root", group: str = "root"
 ) -> bool:
@@ -245,7 +251,7 @@ def write_file(
     charmhelpers' `write_file` truncates in place, which a daemon that re-reads its files may see.
     """
     data = content.encode() if isinstance(content, str) else content
-    if path.is_file() and path.read_bytes() == data:
+    if has_content(path, data):
         _own(path, mode, user, group)
         return False
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -136,6 +136,11 @@ class Paths:
         return self.var / "options-seen"
 
     @property
+    def untold(self) -> Path:
+        """A mark for each service whose files systemd has not heard of. See `service.keep_files`."""
+        return self.var / "untold"
+
+    @property
     def audit_log(self) -> Path:
         """Who changed what, as the engine logs it."""
         return self.root / "var/log/etcd/audit.log"
