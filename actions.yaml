@@ -57,7 +57,7 @@ revoke-client-certificate:
       description: All certificates of this common name.
     serial:
       type: [string, number]
-      description: The one with this serial number, hexadecimal.
+      description: The one with this serial number, hexadecimal. With `cn`, only if it has that name.
   additionalProperties: false
 list-certificates:
   description: |

@@ -176,6 +176,25 @@ def test_one_of_two_certificates_may_go_and_the_user_stays(bench):
     assert b.engine.access[-1] == Access(True, (UserSpec("alice", "all-keys", keeps_roles=True),))
 
 
+def issue(b, state, **params):
+    """Return the state with another certificate, and its serial."""
+    state = b.run(b.context.on.action("generate-client-certificates", params=params), state)
+    return state, b.context.action_results["serial"]
+
+
+def test_a_name_and_a_serial_revoke_only_what_has_both(bench):
+    b, state = with_credentials(bench, cn="alice")
+    state, second = issue(b, state, cn="alice")
+    state, of_bob = issue(b, state, cn="bob")
+    b.engine.present = ["alice", "bob", "eve"]
+    for name in ("alice", "eve"):
+        with pytest.raises(testing.ActionFailed, match=f"no certificate {of_bob} of {name}"):
+            run_action(b, "revoke-client-certificate", state, cn=name, serial=of_bob)
+    params = {"cn": "alice", "serial": second}
+    state = b.run(b.context.on.action("revoke-client-certificate", params=params), state)
+    assert [entry["serial"] for entry in json.loads(app_bag(state)["revoked"])] == [second]
+
+
 def test_the_last_certificate_of_a_name_says_the_role_of_its_user():
     ends = [("bob", "all-keys"), ("eve", "readers"), ("bob", "readers")]
     assert [(user.name, user.role) for user in list_users((), ends)] == [

@@ -158,8 +158,9 @@ class CredentialActions:
         serial = _read_serial(read_text(event, "serial"))
         if name in juju.consumers or name in {grant.user for grant in juju.grants}:
             raise ActionRefused(f"{name} is a related application: remove the relation")
-        chosen = [e for e in juju.issued if e.cn == name or e.serial == serial]
-        if not chosen and name and self._is_user(facts, name):
+        fitting = [e for e in juju.issued if name in ("", e.cn) and serial in ("", e.serial)]
+        chosen = fitting if name or serial else []
+        if not chosen and name and not serial and self._is_user(facts, name):
             credentials.revoke_user(bag, name)
             self.context.carry_out()
             text = (
@@ -170,8 +171,11 @@ class CredentialActions:
             return
         if not chosen:
             known = ", ".join(f"{e.cn} ({e.serial})" for e in juju.issued) or "none"
+            asked = (
+                f"{serial} of {name}" if name and serial else f"of {name or serial or 'no name'}"
+            )
             raise ActionRefused(
-                f"nothing is revoked: no certificate of {name or serial or 'no name'} is known. Known "
+                f"nothing is revoked: no certificate {asked} is known. Known "
                 f"are: {known}. If another unit issued it within the last minute, revoke it by its cn"
             )
         bag[bags.REVOKED] = bags.encode_issued((*juju.revoked, *chosen))
