@@ -54,6 +54,8 @@ def tell_pair(seed: int, rules: Rules = Rules()) -> tuple[World, Operator]:  # n
     live(world, operator, 60)
     for unit in world.staying:
         if unit.is_paused:
+            while unit.name in world.open_hooks:  # an action waits for the hook that runs
+                world.end(unit)
             unit.is_paused, unit.wake_at_s = False, world.now_s
     settle(world)
     return world, operator

@@ -455,6 +455,19 @@ def test_users_count_until_no_unit_lets_anybody_in_for_them(bench):
     assert app_bag(state)["access"] == "off"
 
 
+@pytest.mark.parametrize("config", [{}, {"engine": "etcd", "enable-v2": False}])
+def test_a_paused_leader_lets_an_application_in(bench, config):
+    """Its own etcd reads the certificate when it starts again."""
+    b = bench()
+    state = b.found(config=config)
+    for number in (1, 2):
+        b.engine.cluster.found(f"etcd{number}", f"https://10.0.0.{number}:2380")
+    run_action(b, "pause", state)
+    app = Requirer(0)
+    assert app.read(relate(b, state, app))["username"] == "app"
+    assert not b.engine.is_running
+
+
 def test_an_operator_cannot_take_the_name_of_an_application(bench):
     b = bench()
     state = relate(b, b.found(), Requirer(0))

@@ -95,6 +95,36 @@ def test_pause_stops_until_resume(bench):
     assert b.engine.is_running
 
 
+def follow_wakes(b, state):
+    """Run a few hooks, each of which only a timer of the one before brings about."""
+    for _ in range(5):
+        b.engine.wakes.clear()
+        state = b.run(b.context.on.update_status(), state)
+        if not b.engine.wakes:
+            break
+    return state
+
+
+def test_a_paused_leader_lets_a_related_application_in(bench):
+    b, state = with_three(bench)
+    run_action(b, "pause", state)
+    consumer = testing.Relation("db", remote_app_name="app")
+    state = follow_wakes(b, change(state, relations={*state.relations, consumer}))
+    assert [user.name for user in b.engine.access[-1].users] == [f"db-app-{consumer.id}"]
+    assert "client_cert" in state.get_relation(consumer.id).local_unit_data
+    assert state.unit_status == testing.MaintenanceStatus("paused: run the action resume")
+    assert not b.engine.is_running
+
+
+def test_a_paused_leader_switches_auth(bench):
+    b, state = with_three(bench)
+    run_action(b, "pause", state)
+    for is_enabled in (False, True):
+        state = follow_wakes(b, change(state, config={"auth-enabled": is_enabled}))
+        assert b.engine.access[-1].is_enabled == is_enabled
+    assert not b.engine.is_running
+
+
 def test_of_two_units_that_pause_at_once_one_runs_again(bench):
     """Each found the other healthy when it began."""
     b, state = with_three(bench)

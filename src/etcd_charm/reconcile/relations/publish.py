@@ -278,7 +278,8 @@ class Publisher:
 
 def _list_let_in(juju: JujuFacts, facts: Facts) -> frozenset[str]:
     """Return which certificates of `etcd-client` the engine lets in: etcd has to restart for it."""
-    is_followed = juju.settings.engine == "raftkv" or _is_followed(facts)
+    is_stopped = facts.engine.is_paused and not facts.engine.is_running  # its start reads them
+    is_followed = juju.settings.engine == "raftkv" or is_stopped or _is_followed(facts)
     return juju.trusted_clients if is_followed else juju.client_trust
 
 
