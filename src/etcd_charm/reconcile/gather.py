@@ -220,7 +220,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     addresses = read_addresses(charm.model, own)
     related, flaw = _read_answer(charm, _read_requests(charm), addresses.client)
     revoking = credentials.list_revoking(bag or {})
-    issued, revoked = _read_issued(charm, relation, revoking)
+    issued, revoked = credentials.read_issued(charm, relation, revoking)
     ca = related.ca if related else _read_related_ca(charm)
     units = goal_state.read_units()
     peers = _read_peers(relation, units)
@@ -434,27 +434,6 @@ def _list_consumers(charm: ops.CharmBase, bag: Mapping[str, str]) -> tuple[str, 
         if relation.active and str(relation.id) in made
     ]
     return tuple(sorted(credentials.name_consumer(relation) for relation in relations))
-
-
-def _read_issued(
-    charm: ops.CharmBase, relation: ops.Relation | None, revoking: frozenset[str]
-) -> tuple[tuple[bags.Issued, ...], tuple[bags.Issued, ...]]:
-    """Return the client certificates that are welcome, and those that are revoked."""
-    if relation is None:
-        return (), ()
-    revoked = bags.decode_issued(relation.data[charm.app].get(bags.REVOKED, ""))
-    gone = {entry.serial for entry in revoked}
-    owners: list[ops.Unit | ops.Application] = [
-        charm.app,
-        charm.unit,
-        *sorted(relation.units, key=lambda unit: unit.name),
-    ]
-    lists = [bags.decode_issued(relation.data[owner].get(bags.ISSUED, "")) for owner in owners]
-    entries = {entry.serial: entry for issued in lists for entry in issued}
-    known = [entry for serial, entry in entries.items() if serial not in gone]
-    kept = tuple(entry for entry in known if entry.cn not in revoking)
-    revoked += tuple(entry for entry in known if entry.cn in revoking)
-    return credentials.drop_ended(kept), credentials.drop_ended(revoked)
 
 
 def _read_answer(

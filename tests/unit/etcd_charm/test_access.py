@@ -195,6 +195,52 @@ def test_a_name_and_a_serial_revoke_only_what_has_both(bench):
     assert [entry["serial"] for entry in json.loads(app_bag(state)["revoked"])] == [second]
 
 
+def list_roles(b):
+    """Return the roles that users get who are missing, as in a snapshot from before them."""
+    return {user.name: user.role for user in b.engine.access[-1].users}
+
+
+def test_the_role_that_was_asked_for_last_outlives_its_certificate(bench):
+    b, state = with_credentials(bench, cn="alice", role="root")
+    state, _ = issue(b, state, cn="bob", role="root")
+    state, serial = issue(b, state, cn="alice", role="readers", **{"validity-days": 7})
+    assert list_roles(b) == {"alice": "readers", "bob": "root"}
+    state = b.run(
+        b.context.on.action("revoke-client-certificate", params={"serial": serial}), state
+    )
+    b.run(b.context.on.update_status(), state)
+    assert list_roles(b) == {"alice": "readers", "bob": "root"}
+
+
+def test_the_last_role_counts_whichever_unit_was_asked(bench):
+    """The bags of units keep their certificates, with the roles of that time."""
+    b = bench(units={"etcd/0": "active", "etcd/1": "active", "etcd/2": "active"})
+    state, peers = b.found(), {}
+    for unit, ends, role in ((2, "2999", "root"), (1, "2998", "readers")):
+        made = [{"cn": "alice", "serial": f"a{unit}", "ends": f"{ends}-01-01", "role": role}]
+        peers[unit] = {"issued": json.dumps(made)}
+        state = change(state, relations=with_peers(state, peers))
+        for _ in range(2):
+            state = b.run(b.context.on.update_status(), state)
+            assert list_roles(b) == {"alice": role}
+    state, _ = issue(b, state, cn="alice", role="writers")
+    state = b.run(b.context.on.update_status(), state)
+    assert list_roles(b) == {"alice": "writers"}
+    rows = json.loads(app_bag(state)["issued"])
+    assert all(set(row) == {"cn", "serial", "ends", "role"} for row in rows), "as releases read it"
+
+
+@pytest.mark.parametrize("other", [0, 2])
+def test_the_last_role_counts_although_no_leader_has_seen_the_one_before(bench, other):
+    b = bench(unit_id=1, units={"etcd/1": "active", f"etcd/{other}": "active"})
+    state = b.found()
+    made = [{"cn": "alice", "serial": "ab", "ends": "2999-01-01", "role": "root"}]
+    peers = with_peers(state, {other: {"issued": json.dumps(made)}})
+    state, _ = issue(b, change(state, relations=peers, leader=False), cn="alice", role="readers")
+    b.run(b.context.on.leader_elected(), change(state, leader=True))
+    assert list_roles(b) == {"alice": "readers"}
+
+
 def test_the_last_certificate_of_a_name_says_the_role_of_its_user():
     ends = [("bob", "all-keys"), ("eve", "readers"), ("bob", "readers")]
     assert [(user.name, user.role) for user in list_users((), ends)] == [

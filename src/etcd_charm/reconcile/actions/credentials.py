@@ -145,8 +145,8 @@ class CredentialActions:
         relation = charm.model.get_relation(PEER_RELATION)
         if relation is None:
             raise ActionRefused("there is no peer relation yet")
-        new = credentials.list_unrecorded(charm, relation, workload.load_issued())
-        new.append(credentials.describe_issued(certificate, role))
+        lost = credentials.list_unrecorded(charm, relation, workload.load_issued())
+        new = credentials.add_issued(lost, [credentials.describe_issued(certificate, role)])
         workload.save_issued(bags.encode_issued(new))
         self.context.reconciler.wake("a certificate was issued")
         credentials.record_issued(charm, relation, new)

@@ -8,7 +8,8 @@ committed by the same hook, so whoever reads the identifier can read the secret.
 import contextlib
 import datetime as dt
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
 
 import ops
 
@@ -294,11 +295,51 @@ def list_unrecorded(charm: ops.CharmBase, peers: ops.Relation, issued: str) -> l
     return [entry for entry in drop_ended(bags.decode_issued(issued)) if entry.serial not in known]
 
 
+def add_issued(known: Iterable[bags.Issued], new: Iterable[bags.Issued]) -> list[bags.Issued]:
+    """Return all certificates; a new one gives its role to those of its name, as it does to the user.
+
+    So no record needs a time of issue, a field that earlier charms would fail on. Several new ones, whose
+    order nobody knows, keep their own roles, and the one that ends last counts.
+    """
+    added = sorted(new, key=lambda entry: (entry.ends, entry.serial))
+    roles = {entry.cn: entry.role for entry in added}
+    return [replace(entry, role=roles.get(entry.cn, entry.role)) for entry in known] + added
+
+
+def read_issued(
+    charm: ops.CharmBase, peers: ops.Relation | None, revoking: Collection[str] = ()
+) -> tuple[tuple[bags.Issued, ...], tuple[bags.Issued, ...]]:
+    """Return the client certificates that are welcome, and those that are revoked.
+
+    What only a unit shows is newer than what the Juju leader has taken over.
+    """
+    if peers is None:
+        return (), ()
+    revoked = bags.decode_issued(peers.data[charm.app].get(bags.REVOKED, ""))
+    seen = {entry.serial for entry in revoked}
+    known: list[bags.Issued] = []
+    units = sorted({charm.unit, *peers.units}, key=lambda unit: unit.name)
+    owners: list[ops.Unit | ops.Application] = [charm.app, *units]
+    for owner in owners:
+        shown = drop_ended(bags.decode_issued(peers.data[owner].get(bags.ISSUED, "")))
+        known = add_issued(known, (entry for entry in shown if entry.serial not in seen))
+        seen.update(entry.serial for entry in shown)
+    kept = tuple(entry for entry in known if entry.cn not in revoking)
+    revoked += tuple(entry for entry in known if entry.cn in revoking)
+    return kept, drop_ended(revoked)
+
+
 def record_issued(charm: ops.CharmBase, peers: ops.Relation, new: Collection[bags.Issued]) -> None:
-    """Show the other units what was handed out, so that it can be taken back."""
+    """Show the other units what was handed out, so that it can be taken back.
+
+    Earlier certificates of these names are shown again with the new role, or they might pass for later.
+    """
     bag = peers.data[charm.app if charm.unit.is_leader() else charm.unit]
-    known = drop_ended(bags.decode_issued(bag.get(bags.ISSUED, "")))
-    bag[bags.ISSUED] = bags.encode_issued((*known, *new))
+    names = {entry.cn for entry in new}
+    earlier = (entry for entry in read_issued(charm, peers)[0] if entry.cn in names)
+    own = drop_ended(bags.decode_issued(bag.get(bags.ISSUED, "")))
+    known = {entry.serial: entry for entry in (*own, *earlier)}
+    bag[bags.ISSUED] = bags.encode_issued(add_issued(known.values(), new))
 
 
 def revoke_user(bag: Bag, name: str) -> None:
