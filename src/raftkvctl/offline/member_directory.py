@@ -14,6 +14,7 @@ from raftkv.log.wal import read_log
 from raftkv.replica.booting import view_log
 from raftkv.replica.inputs import Boot
 from raftkv.replica.members.forcing import read_membership
+from raftkv.server.disks.data_dir import describe_gap
 from raftkv.values import Index, Member, MemberId, Term
 from raftkvctl.options import UsageError
 
@@ -42,8 +43,9 @@ def inspect(data_dir: Path, wal_dir: Path | None) -> DirectoryFacts:
     store = data_dir / "member" / "store"
     if not (store / "data.mdb").exists():
         raise UsageError(f"{data_dir}: no member of raftkvd lives here")
+    wal_dir = wal_dir or data_dir / "member" / "wal"
     try:
-        contents, _, _ = read_log(wal_dir or data_dir / "member" / "wal")
+        contents, _, _ = read_log(wal_dir)
         environment = Environment(store, readonly=True)
         view = environment.view()
     except (BackendError, LogError) as error:
@@ -60,6 +62,10 @@ def inspect(data_dir: Path, wal_dir: Path | None) -> DirectoryFacts:
         applied_term=Term(view.number(schema.META_APPLIED_TERM)),
         state=view.get(Table.META, schema.META_REPLICA_STATE) or b"",
     )
+    if boot.applied < boot.log_start:
+        view.close()
+        environment.close()
+        raise UsageError(f"{data_dir}: {describe_gap(boot.applied, wal_dir, boot.log_start)}")
     log, _ = view_log(boot)  # as a start sees it: entries that the store contradicts do not count
     members = read_membership(boot).members
     facts = DirectoryFacts(

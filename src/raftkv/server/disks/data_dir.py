@@ -33,7 +33,7 @@ from raftkv.lease.lessor import Lessor
 from raftkv.log import limits as log_limits
 from raftkv.log.errors import StorageError
 from raftkv.log.segment import list_segments, sync_directory
-from raftkv.log.wal import Metadata, Wal, check_unused, create_log
+from raftkv.log.wal import Metadata, Wal, WalContents, check_unused, create_log
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.effects import Persist
 from raftkv.replica.inputs import Boot
@@ -329,7 +329,7 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     kv.use_view(view)
     metadata, hard_state = contents.metadata, contents.hard_state
     try:
-        _check_own_log(config, view.view, metadata, hard_state.term)
+        _check_own_log(config, view.view, contents)
     except ConfigError:
         for opened in (view.view, environment, wal):
             opened.close()
@@ -358,12 +358,13 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     )
 
 
-def _check_own_log(config: Config, view: View, log: Metadata, log_term: int) -> None:
+def _check_own_log(config: Config, view: View, contents: WalContents) -> None:
     """A member keeps its ID through a restore with the same flags; its cluster does not.
 
     Raises:
         ConfigError: store and log do not belong together.
     """
+    log, log_term = contents.metadata, contents.hard_state.term
     member_id, cluster_id = map(view.number, (schema.META_MEMBER_ID, schema.META_CLUSTER_ID))
     if member_id != log.member_id:
         raise ConfigError(
@@ -379,6 +380,19 @@ def _check_own_log(config: Config, view: View, log: Metadata, log_term: int) -> 
             f"in {config.wal_dir} to cluster {log.cluster_id:x}: after a restore give both "
             "directories that it wrote; nothing was changed",
         )
+    applied = view.number(schema.META_APPLIED_INDEX)
+    if applied < contents.start_index:
+        gap = describe_gap(applied, config.wal_dir, contents.start_index)
+        raise ConfigError(f"--data-dir {config.data_dir}: {gap}; nothing was changed")
+
+
+def describe_gap(applied: int, wal_dir: Path, log_start: int) -> str:
+    """A log is trimmed only up to what its store has on disk, so this store is not the latest."""
+    return (
+        f"the store ends at index {applied}, but the log in {wal_dir} begins after {log_start}: the "
+        "store is an older copy. Mount the right one, or remove the member (raftkvctl member remove) "
+        "and add it again with both directories empty; without other members, restore a snapshot"
+    )
 
 
 def _prepare_keys(store: Path, progress: StartProgress) -> KeyValueStore:
