@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shutil
 import sys
+from collections.abc import Callable
+from functools import partial
 from itertools import count, product
 from pathlib import Path
 from types import FrameType
@@ -35,26 +37,32 @@ class KilledError(BaseException):
     """The process ended."""
 
 
-def kill_at(line: int, snapshot: Path, data_dir: Path, wal_dir: Path | None) -> bool:
-    """Restore until a line of the function that writes; whether it came so far."""
+def kill_in(function: Callable[..., object], line: int, work: Callable[[], object]) -> bool:
+    """Work until a line of a function; whether it came so far."""
     lines = count(1)
 
     def trace(frame: FrameType, event: str, _: object) -> object:
-        if frame.f_code is not restore._write.__code__:
+        if frame.f_code is not function.__code__:
             return None
         if event == "line" and next(lines) == line:
             raise KilledError
         return trace
 
-    target = restore.Target("default", data_dir, wal_dir, f"default={URL}", "token", URL)
     sys.settrace(trace)
     try:
-        restore.restore(snapshot, target, skip_hash_check=True)
+        work()
     except KilledError:
         return True
     finally:
         sys.settrace(None)
     return False
+
+
+def kill_at(line: int, snapshot: Path, data_dir: Path, wal_dir: Path | None) -> bool:
+    """Restore until a line of the function that writes; whether it came so far."""
+    target = restore.Target("default", data_dir, wal_dir, f"default={URL}", "token", URL)
+    work = partial(restore.restore, snapshot, target, skip_hash_check=True)
+    return kill_in(restore._write, line, work)
 
 
 @pytest.mark.parametrize("has_wal_dir", [False, True])
@@ -114,6 +122,39 @@ def test_no_new_log_is_begun_for_restored_rows(tmp_path: Path, is_log_elsewhere:
     assert has_member(config)
     assert read_log(config.wal_dir)[0].start_index > 0
     assert not list(target.log_dir.glob("*.wal"))
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # who is killed closes no file
+def test_a_move_of_the_log_that_is_killed_leaves_one_log_at_the_next_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A later start without ``--wal-dir`` would take the other one, which has no votes."""
+    monkeypatch.setattr("raftkv.log.limits.SEGMENT_BYTES", 1 << 16)
+    snapshot = write_snapshot(tmp_path / "snapshot", b"1")
+    for line in count(1):
+        data_dir, wal_dir = tmp_path / str(line), tmp_path / f"{line}.wal"
+        kill_at(0, snapshot, data_dir, None)
+        config = check(read([f"--data-dir={data_dir}", f"--wal-dir={wal_dir}"], {}))
+        was_killed = kill_in(move_restored_log, line, partial(move_restored_log, config))
+        move_restored_log(config)
+        assert has_member(config), line
+        assert read_log(wal_dir)[0].start_index > 0
+        assert not list((data_dir / "member" / "wal").glob("*.wal")), line
+        assert not list(wal_dir.glob("*.moving")), line
+        if not was_killed:
+            break
+
+
+@pytest.mark.parametrize("there", ["the same directory", "another log"])
+def test_a_restored_log_stays_unless_its_copy_has_arrived(tmp_path: Path, there: str) -> None:
+    data_dir, wal_dir = tmp_path / "data", tmp_path / "wal"
+    kill_at(0, write_snapshot(tmp_path / "snapshot", b"1"), data_dir, None)
+    if there == "another log":
+        found_cluster(check(read([f"--data-dir={tmp_path / 'old'}", f"--wal-dir={wal_dir}"], {})))
+    else:
+        wal_dir.symlink_to(data_dir / "member" / "wal")
+    move_restored_log(check(read([f"--data-dir={data_dir}", f"--wal-dir={wal_dir}"], {})))
+    assert read_log(data_dir / "member" / "wal")[0].start_index > 0
 
 
 def test_founders_are_of_one_cluster_only_if_they_begin_with_the_same(tmp_path: Path) -> None:

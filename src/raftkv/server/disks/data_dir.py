@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import filecmp
 import os
 import shutil
 import time
@@ -140,27 +141,39 @@ def has_member(config: Config) -> bool:
 def move_restored_log(config: Config) -> None:
     """Bring the log of a member that has never run to ``--wal-dir``: a restore may not have had that.
 
+    After a crash this goes on where it was. A log that stayed would pass for the member's own at a start
+    without the flag.
+
     Raises:
         ConfigError: there is no room for it.
     """
     member, wal = paths(config)
     usual = member / "wal"
-    if (member / _INCARNATION).exists() or _has_log(wal) or not _has_log(usual):
+    if (member / _INCARNATION).exists() or not usual.is_dir():
         return
-    segment, *others = list_segments(usual)
-    if others:  # a copy of a member: they could not arrive at once
-        return
-    unfinished = wal / f"{segment.name}.moving"
-    with _naming_full(wal, log_limits.SEGMENT_BYTES):
-        wal.mkdir(mode=0o700, parents=True, exist_ok=True)
-        shutil.copy(segment, unfinished)
-        with unfinished.open("rb") as file:
-            sync(file.fileno())
-    unfinished.rename(wal / segment.name)
-    for directory in (wal, wal.parent):
-        sync_directory(directory)
-    segment.unlink()
+    segments = list_segments(usual)
+    if len(segments) == 1:  # more are a copy of a member: they could not arrive at once
+        segment, moved = segments[0], wal / segments[0].name
+        if not _has_log(wal):
+            unfinished = wal / f"{segment.name}.moving"
+            with _naming_full(wal, log_limits.SEGMENT_BYTES):
+                wal.mkdir(mode=0o700, parents=True, exist_ok=True)
+                shutil.copy(segment, unfinished)
+                with unfinished.open("rb") as file:
+                    sync(file.fileno())
+            unfinished.rename(moved)
+        elif not _is_copy(moved, segment):
+            return
+        for directory in (wal, wal.parent):
+            sync_directory(directory)
+        segment.unlink()
     sync_directory(usual)
+
+
+def _is_copy(file: Path, original: Path) -> bool:
+    """Whether it is another file with the same bytes."""
+    is_other = file.is_file() and not file.samefile(original)
+    return is_other and filecmp.cmp(file, original, shallow=False)
 
 
 def _has_log(directory: Path) -> bool:
