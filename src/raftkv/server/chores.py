@@ -212,10 +212,12 @@ class Chores:
     def _compact(self) -> None:
         """As leader, compact history beyond the retention."""
         host = self._host
-        if "compaction" in self._busy or host.machine.standby.phase != Phase.PRIMARY:
-            return  # a standby compacts as its primary does
+        # A standby compacts as its primary does, and a copy gives its revisions another meaning.
+        decides = self._leads and host.machine.standby.phase == Phase.PRIMARY
+        if decides and "compaction" in self._busy:
+            return
         kv = host.machine.kv
-        revision = self._compaction.step(monotonic_ms(), kv.revision, leads=self._leads)
+        revision = self._compaction.step(monotonic_ms(), kv.revision, leads=decides)
         if revision > kv.compact_revision:
             _LOG.info("compacting up to revision %d", revision)
             self._propose("compaction", encode_compact(revision, CommandKind.MEMBER_COMPACT))

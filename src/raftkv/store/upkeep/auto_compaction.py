@@ -1,7 +1,8 @@
 """Automatic compaction, by time or by number of revisions.
 
 Only the leader acts, with an ordinary entry. The clock is an argument; a new leader begins to
-record revisions again, so that after a change of leaders history is kept longer, never shorter.
+record revisions again, so that after a change of leaders history is kept longer, never shorter. So does
+the leader of a cluster that took no writes for a while.
 """
 
 from __future__ import annotations

@@ -1,0 +1,50 @@
+"""Periodic tasks of a member."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.replica.state.standby import Phase, StandbyState
+from raftkv.server.chores import Chores, OwnWaiter
+from raftkv.server.settings import flags
+from raftkv.server.settings.config import check
+
+
+def test_revisions_of_a_history_that_was_given_up_decide_no_compaction(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """One member leads all the time, while its cluster retires, follows another one and takes over."""
+    proposed: list[bytes] = []
+
+    def propose(command: bytes, waiter: OwnWaiter) -> None:
+        proposed.append(command)
+        waiter.finish()
+
+    kv, auth = SimpleNamespace(revision=0, compact_revision=0), SimpleNamespace(revision=0)
+    state = StandbyState()
+    host: Any = SimpleNamespace(
+        config=check(flags.read(["--auto-compaction-retention=10m"], {})),
+        machine=SimpleNamespace(kv=kv, auth=auth, v2_auth=auth, scrub=(0, 0), standby=state),
+        member_id=1,
+        leader_id=1,
+        propose=propose,
+    )
+    chores = Chores(host)
+
+    def look(minute: int, phase: Phase, revision: int) -> None:
+        monkeypatch.setattr("time.monotonic_ns", lambda: minute * 60 * 10**9)
+        state.phase, kv.revision = phase, revision
+        chores._compact()
+
+    look(0, Phase.PRIMARY, 500)
+    look(1, Phase.RETIRED, 500)
+    look(2, Phase.FOLLOWING, 100)
+    look(20, Phase.FOLLOWING, 550)
+    look(21, Phase.PRIMARY, 600)
+    assert not proposed, "revision 500 of this history may be a few minutes old"
+    look(31, Phase.PRIMARY, 700)
+    assert proposed == [encode_compact(600, CommandKind.MEMBER_COMPACT)]
