@@ -210,23 +210,36 @@ def test_a_full_follower_does_not_keep_all_writes_in_memory(tmp_path: Path) -> N
 
 
 @contextlib.contextmanager
+def stores_on(disk: Path, tmp_path: Path, count: int) -> Iterator[tuple[Cluster, Client]]:
+    """Three members, and a client of the first, which leads.
+
+    The last ones have their stores on a disk, but not their logs.
+    """
+    cluster = Cluster("raftkv", tmp_path, size=3)
+    cluster.make_members(["m0", "m1", "m2"])
+    for member in cluster.members[-count:]:
+        (disk / member.name).mkdir(mode=0o700)
+        (tmp_path / member.name).symlink_to(disk / member.name)
+        member.arguments += ["--wal-dir", str(tmp_path / f"log-{member.name}")]
+    with contextlib.ExitStack() as stack:
+        stack.push(cluster)
+        cluster.start_members()
+        cluster.lead(cluster.members[0])
+        yield cluster, stack.enter_context(cluster.client(cluster.endpoints[:1]))
+
+
+@contextlib.contextmanager
 def store_apart(tmp_path: Path) -> Iterator[tuple[Cluster, Path]]:
     """Three members, and the full disk that has the store of the last one, but not its log."""
-    with small_disk(tmp_path / "m2", size_mib=300) as disk:
-        cluster = Cluster("raftkv", tmp_path, size=3)
-        cluster.make_members(["m0", "m1", "m2"])
-        last = cluster.members[2]
-        last.arguments += ["--wal-dir", str(tmp_path / "log")]
-        with contextlib.ExitStack() as stack:
-            stack.push(cluster)
-            cluster.start_members()
-            cluster.lead(cluster.members[0])
-            fill(disk, left_bytes=1 << 20)
-            with cluster.client(cluster.endpoints[:1]) as client:
-                for _ in range(20):  # more than the reserve
-                    client.put(b"large", bytes(1 << 20))
-            wait_for(lambda: "disk is full" in last.log.read_text(), 20, "it has noticed")
-            yield cluster, disk
+    with (
+        small_disk(tmp_path / "disk", size_mib=300) as disk,
+        stores_on(disk, tmp_path, 1) as (cluster, client),
+    ):
+        fill(disk, left_bytes=1 << 20)
+        for _ in range(20):  # more than the reserve
+            client.put(b"large", bytes(1 << 20))
+        wait_for(partial(has_said, cluster.members[2], "disk is full"), 20, "it has noticed")
+        yield cluster, disk
 
 
 @pytest.mark.parametrize("branch", ["then", "otherwise"])
@@ -317,34 +330,26 @@ def test_a_member_that_leads_with_a_full_store_hands_over(
 @contextlib.contextmanager
 def full_stores(tmp_path: Path, full_count: int) -> Iterator[tuple[Cluster, Path]]:
     """Three members with 8000 keys; the last ones have their stores on a disk that takes no commit."""
-    with small_disk(tmp_path / "disk") as disk:
-        cluster = Cluster("raftkv", tmp_path, size=3)
-        cluster.make_members(["m0", "m1", "m2"])
+    with (
+        small_disk(tmp_path / "disk") as disk,
+        stores_on(disk, tmp_path, full_count) as (cluster, client),
+    ):
         full = cluster.members[-full_count:]
+        client.user_add("root", "secret")
+        client.user_grant_role("root", "root")
+        for number in range(80):
+            client.txn(then=[put(b"k/%d/%d" % (number, one), b"") for one in range(100)])
         for member in full:
-            (disk / member.name).mkdir(mode=0o700)
-            (tmp_path / member.name).symlink_to(disk / member.name)
-            member.arguments += ["--wal-dir", str(tmp_path / f"log-{member.name}")]
-        with contextlib.ExitStack() as stack:
-            stack.push(cluster)
-            cluster.start_members()
-            cluster.lead(cluster.members[0])
-            client = stack.enter_context(cluster.client(cluster.endpoints[:1]))
-            client.user_add("root", "secret")
-            client.user_grant_role("root", "root")
-            for number in range(80):
-                client.txn(then=[put(b"k/%d/%d" % (number, one), b"") for one in range(100)])
-            for member in full:
-                with Client([member.client_url]) as there:
-                    there.get(b"all is applied")
-                    there.defragment()  # and committed, in a file without free pages
-                reserve = disk / member.name / "member" / "reserve"
-                reserve.with_name("taken").hardlink_to(reserve)  # giving it up frees nothing
-            fill(disk)
-            client.put(b"large", bytes(1 << 20))
-            for member in full:
-                wait_for(partial(has_said, member, "disk is full"), 20, "it has noticed")
-            yield cluster, disk
+            with Client([member.client_url]) as there:
+                there.get(b"all is applied")
+                there.defragment()  # and committed, in a file without free pages
+            reserve = disk / member.name / "member" / "reserve"
+            reserve.with_name("taken").hardlink_to(reserve)  # giving it up frees nothing
+        fill(disk)
+        client.put(b"large", bytes(1 << 20))
+        for member in full:
+            wait_for(partial(has_said, member, "disk is full"), 20, "it has noticed")
+        yield cluster, disk
 
 
 def has_said(member: Process, text: str) -> bool:
