@@ -108,9 +108,10 @@ def _announce(member: MemberView, facts: Facts) -> tuple[UpdateMember]:
 
 
 def _call_learners(facts: Facts, member: MemberView) -> tuple[RestartMember, ...]:
-    """Have the only voter connect anew after its move: raftkvd names its address only then.
+    """Have the only voter connect anew after its move, and so name its address.
 
     A learner that cannot answer at the former address is sent no entries, so never the one of the move.
+    The raftkvd of this charm connects anew by itself; an earlier one, as a resource may hold, does not.
     """
     view = facts.view
     is_needed = view is not None and view.voters == (member,) and view.learners

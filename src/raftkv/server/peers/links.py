@@ -169,6 +169,8 @@ class PeerLink(asyncio.Protocol):
         self._is_broken = False
         """A connection that stood has broken, and what follows is not known yet."""
         self._answer = b""
+        self._named: tuple[str, ...] = ()
+        """Our own URLs, as the introduction of this connection has them."""
         self._gathered: list[bytes] = []
         self._held = HeldCommit()
         self._held_timer: asyncio.TimerHandle | None = None
@@ -247,9 +249,21 @@ class PeerLink(asyncio.Protocol):
         limit_unacknowledged(transport)
         # The way may have broken behind the handshake: TCP would wait for a quarter of an hour.
         self._timer = self._loop.call_later(CONNECT_TIMEOUT_S, self._give_up)
-        own = self._host.peer_member(self._host.member_id)
-        more = {"urls": own.peer_urls[:URLS_MAX]} if own is not None else None
+        self._named = self._list_own_urls()
+        more = {"urls": self._named} if self._named else None
         transport.write(hello("messages", self._host, self._member_id, more))
+
+    def _list_own_urls(self) -> tuple[str, ...]:
+        own = self._host.peer_member(self._host.member_id)
+        return own.peer_urls[:URLS_MAX] if own is not None else ()
+
+    def follow_own_urls(self) -> None:
+        """Connect anew if we have a URL that the peer was not told: only an introduction names it.
+
+        A peer that cannot answer at the former one is sent no entries, so never the one of our move.
+        """
+        if self._transport is not None and not set(self._list_own_urls()) <= set(self._named):
+            self._transport.abort()
 
     def _give_up(self) -> None:
         """The peer did not answer our introduction."""

@@ -150,6 +150,7 @@ class Peers:
             link_now = self._links.get(member_id)
             if link_now is not None:
                 link_now.urls = urls
+                link_now.follow_own_urls()
             elif urls:
                 self._links[member_id] = PeerLink(
                     self, member_id, urls, self.peer_context, owner.loop
