@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
-from kvclient import KvClientError, RequestError
+from kvclient import KvClientError, RequestError, Unavailable
 from raftkv.server.following.calls import call_when_prepared
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
@@ -20,6 +20,10 @@ PROMOTE_TIMEOUT_S: Final = 60.0
 ELECTION_S: Final = 10.0
 RETRY_S: Final = 0.2
 NO_READER: Final = "no member that answers reads the primary: this standby may have no quorum, see `endpoint status --cluster`"
+MAY_RETIRE: Final = (
+    "the request was sent, so this cluster may have retired or may still retire: `standby status` tells. "
+    "At a member whose disk is full the request waits until there is room"
+)
 _Answer = TypeVar("_Answer", bound=Message)
 
 
@@ -152,7 +156,13 @@ def _rehearse(options: Options) -> int:
 
 def _retire(options: Options, _: argparse.Namespace) -> int:
     with connect(options) as client:
-        answer = call_when_prepared(client, b"Retire", m.RetireRequest(), m.RetireResponse)
+        try:
+            answer = call_when_prepared(client, b"Retire", m.RetireRequest(), m.RetireResponse)
+        except Unavailable as error:
+            if not error.is_ambiguous:
+                raise
+            text = f"{error.message}: {MAY_RETIRE}"
+            raise Unavailable(text, error.endpoint, is_ambiguous=True) from None
     text = "Retired: this cluster takes no writes; with --follow it is filled from another one"
     printing.show(options, answer, lambda: print(text))
     return 0

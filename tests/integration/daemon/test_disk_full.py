@@ -15,7 +15,10 @@ import pytest
 
 from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
+from raftkv.replica.members.levels import STANDBYS
+from raftkv.server.following.calls import announce, takes_writes
 from raftkv.server.following.proposals import WINDOW
+from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
@@ -409,6 +412,25 @@ def test_a_full_majority_lets_a_new_leader_serve_reads(
         first.start()
         cluster.members.remove(last)
         wait_for_reads(cluster)
+
+
+def test_a_retirement_that_waits_for_a_full_store_is_not_said_to_have_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("BACKLOG_BYTES", str(2 << 20))
+    with full_stores(tmp_path, 1) as (cluster, disk), cluster.client() as client:
+        last = cluster.members[2]
+        announce(client)
+        wait_for(lambda: last.cluster_level() >= STANDBYS, 20, "it may retire")
+        wait_for(lambda: not is_done(last, DELETE_ALL), 20, "it holds writes back")
+        words = [f"--endpoints={last.client_url}", "--command-timeout=1s", "standby", "retire"]
+        assert run(words) == 1
+        said = capsys.readouterr().err
+        assert takes_writes(client)
+        (disk / "filler").unlink()
+        wait_for(lambda: not takes_writes(client), 20, "it has retired after all")
+        assert "may still retire" in said
+        assert "standby status" in said
 
 
 @contextlib.contextmanager
