@@ -151,6 +151,8 @@ def test_a_peer_is_who_its_certificate_says(cluster: TlsCluster) -> None:
     own = f"{listed['header']['cluster_id']:x}"
     assert "ok" in introduce(cluster, 1, ids[1], own)
     assert "not of" in introduce(cluster, 1, ids[2], own)
+    successor = "1234"  # of m1, under its name: who was away knows only the former one
+    assert "ok" in introduce(cluster, 1, successor, own)
     assert "version of this member is too old" in introduce(
         cluster, 1, ids[1], own, USUAL_LEVEL - 1
     )

@@ -594,18 +594,20 @@ class PeerConnection(asyncio.Protocol):
         return self._check_certificate()
 
     def _check_certificate(self) -> str:
-        """Bind the certificate to the member that the caller says to be (ARCHITECTURE, trust)."""
+        """Bind the certificate to the member that the caller says to be (ARCHITECTURE, trust).
+
+        A stranger may have replaced the member of its name. Only it can tell, if it leads.
+        """
         certificate = (
             self._transport.get_extra_info("peercert") if self._transport is not None else None
         )
-        if not certificate:
+        member = self._host.peer_member(self._sender)
+        if not certificate or member is None:
             return ""
         names = certificate_names(certificate)
-        member = self._host.peer_member(self._sender)
-        if member is not None:
-            hosts = {urlsplit(url).hostname or "" for url in member.peer_urls}
-            if member.name in names or (not member.name and hosts & names):
-                return ""
+        hosts = {urlsplit(url).hostname or "" for url in member.peer_urls}
+        if member.name in names or (not member.name and hosts & names):
+            return ""
         if self._host.is_known_name(names):
             return f"the certificate is of {', '.join(sorted(names))}, not of {self._sender:x}"
         return ""
