@@ -90,13 +90,14 @@ def force_alone(boot: Boot) -> Forced:
     """Return what makes this member the only one. If it is alone, that may be a backup's word.
 
     Raises:
-        NotForceableError: the member itself does not belong to its cluster any more.
+        NotForceableError: the member itself does not belong to its cluster yet, or any more.
     """
     log, is_behind = view_log(boot)
     membership = _read_membership(boot, log, log.last)
     me = membership.members.get(boot.member_id)
     if me is None:
-        raise NotForceableError(f"member {boot.member_id:x} was removed from the cluster")
+        why = "was removed from" if boot.member_id in membership.removed else "has not joined"
+        raise NotForceableError(f"member {boot.member_id:x} {why} the cluster")
     others = _list_others(boot, membership)
     # The last removal may be in the log already, and lack only its commit.
     removed = others or _list_others(boot, _read_membership(boot, log, boot.hard_state[2]))

@@ -109,6 +109,11 @@ def test_a_removed_member_cannot_be_forced() -> None:
         force_alone(boot(more=tail))
 
 
+def test_a_member_that_has_not_joined_yet_is_not_called_removed() -> None:
+    with pytest.raises(NotForceableError, match="has not joined"):
+        force_alone(boot(4))
+
+
 def test_who_is_alone_already_only_raises_its_term() -> None:
     forced = force_alone(boot(members=MEMBERS[:1], commit=1))
     assert (forced.removed, forced.entries) == ((), ())
