@@ -73,8 +73,11 @@ def _check_own(config: Config, opened: Opened, membership: Membership) -> None:
     """Who a member is stands on its disk: once there is data, ``--initial-*`` decides nothing.
 
     But whoever has both the name and the address of another member was given that one's flags, or
-    the wrong disk. Two processes would then speak for one member.
+    the wrong disk. Two processes would then speak for one member. Unless this one is still joining:
+    its log may end where the member that it replaces was not removed yet.
     """
+    if opened.member_id not in {*membership.members, *membership.removed}:
+        return
     addresses = set(config.advertise_peer)
     for member in membership.members.values():
         is_meant = member.name == config.name and not addresses.isdisjoint(member.peer_urls)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 from pathlib import Path
 
@@ -9,6 +10,10 @@ import pytest
 
 from kvclient import Client, Member
 from raftkv.replica.members.levels import WAITING_VOTERS
+from raftkv.server.disks.data_dir import create_files
+from raftkv.server.settings import flags
+from raftkv.server.settings.config import check
+from raftkv.values import ClusterId, MemberId
 from tests.kit.servers import Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
@@ -194,6 +199,29 @@ def test_a_member_that_knows_no_key_yet_serves_nobody(tmp_path: Path) -> None:
                 socket.create_connection(("127.0.0.1", port)).close()
         finally:
             joiner.kill()
+
+
+def test_a_replacement_restarts_while_its_log_names_its_predecessor(tmp_path: Path) -> None:
+    """It has the same name and address, and was stopped behind the first entries."""
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        cluster.settle_level()
+        cluster.lead(cluster.members[0])
+        replaced = cluster.members[2]
+        with cluster.client([replaced.client_url]) as there:
+            former = there.status()
+        replaced.kill()
+        shutil.rmtree(tmp_path / replaced.name)
+        with cluster.client(cluster.endpoints[:2]) as client:
+            client.put(b"a", b"1")
+            client.member_remove(former.member_id)
+            added = client.member_add([replaced.peer_url], is_learner=False)
+        config = check(flags.read(replaced.arguments[3:], {}))
+        ids = ClusterId(former.cluster_id), MemberId(added.member_id)
+        create_files(config, *ids, config.founding_members())
+        replaced.start()
+        cluster.wait_healthy()
+        with cluster.client([replaced.client_url]) as there:
+            assert there.get(b"a") == b"1"
 
 
 def test_a_flag_gives_etcds_way_back(tmp_path: Path) -> None:
