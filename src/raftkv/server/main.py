@@ -206,7 +206,8 @@ class _Daemon:
         assert self._peers is not None
         self._peers.use(contexts.peer_guard, contexts.members)
         self._contexts = contexts
-        if known:  # it joins: until it has caught up it would call an empty store the cluster's
+        if opened.member_id not in driver.membership.members:
+            # It joins: until it has caught up it would call an empty store the cluster's.
             await self._listen("peer", "metrics")
             driver.readiness.announce = self._admit_clients
         else:

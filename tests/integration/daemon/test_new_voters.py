@@ -191,13 +191,14 @@ def test_a_member_that_knows_no_key_yet_serves_nobody(tmp_path: Path) -> None:
         joiner, _ = invite(cluster, client, is_learner=True)
         elsewhere = joiner.arguments.index("--listen-peer-urls") + 1
         joiner.arguments[elsewhere] = nobodys_url()  # the cluster does not find it there
-        joiner.start()
-        try:
+        cluster.members.append(joiner)
+        for _ in range(2):  # also when it has a directory already
+            joiner.log.write_text("")
+            joiner.start()
             wait_for(lambda: "starting member" in joiner.log.read_text(), 10, "it has started")
             port = int(joiner.client_url.rpartition(":")[2])
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(("127.0.0.1", port)).close()
-        finally:
             joiner.kill()
 
 
