@@ -28,6 +28,8 @@ def ask_members(
 ) -> tuple[ClusterId, MemberId, list[Member]]:
     """(cluster id, this member's id, all members) as the running cluster knows them.
 
+    The leader's word counts, if it answers: a member that lags may know a former one at this address.
+
     Raises:
         ConfigError: no member answers, or none knows this member.
     """
@@ -41,6 +43,7 @@ def ask_members(
         )
     problem = ""
     for attempt in range(ATTEMPTS):
+        found: list[tuple[str, Answer, Member]] = []
         for url in others:
             try:
                 answer = fetch_members(url, context)
@@ -48,13 +51,20 @@ def ask_members(
                 problem = f"{url}: {error}"
                 continue
             mine = [m for m in answer.members if set(m.peer_urls) & set(config.advertise_peer)]
-            if mine:
-                refuse_if_seen(mine[0], url)
-                return answer.cluster_id, mine[0].member_id, answer.members
-            problem = (
-                f"{url} knows no member with peer URL {','.join(config.advertise_peer)}: add it "
-                "first (raftkvctl member add)"
-            )
+            if not mine:
+                problem = (
+                    f"{url} knows no member with peer URL {','.join(config.advertise_peer)}: add "
+                    "it first (raftkvctl member add)"
+                )
+            elif any(answer.match_indexes.values()):  # only a leader has them
+                found = [(url, answer, mine[0])]
+                break
+            else:
+                found.append((url, answer, mine[0]))
+        if found:
+            url, answer, me = found[0]
+            refuse_if_seen(me, url)
+            return answer.cluster_id, me.member_id, answer.members
         if attempt == 0:
             _LOG.info("cannot join yet: %s", problem)
         time.sleep(RETRY_S)
