@@ -117,3 +117,39 @@ def test_a_member_that_repeats_its_numbers_loses_no_write(seed: int) -> None:
     assert "1 answers last" in cluster.run("propose 1 last\nstabilize")
     story.run_round()
     assert cluster.members[1].machine.commands == cluster.members[2].machine.commands
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_who_alone_has_what_a_majority_forgot_stops(seed: int) -> None:
+    story = Story(seed, (3,))
+    cluster, chance = story.cluster, story.chance
+    story.write({1, 2, 3}, "shared")
+    cluster.run("crash 3")
+    older = copy.deepcopy(cluster.members[3])
+    cluster.run("restart 3\ncrash 2")
+    new_count = chance.randint(1, 5)
+    for _ in range(new_count + chance.randint(5, 12)):  # checksums tell a shorter history
+        story.write({1, 3}, "forgotten")
+    cluster.run("crash 1\ncrash 3")
+    cluster.queue.clear()
+    cluster.members[3] = older
+    cluster.run("restart 2\nrestart 3")
+    for _ in range(new_count):
+        story.write({2, 3}, "new")
+    leader = story.find_leader({2, 3})
+    told = cluster.run(f"restart 1\ntick {leader}\nstabilize")
+    if cluster.members[leader].wanted:
+        told = cluster.run(f"snapshot {leader}>1\nstabilize")
+    assert "1 stops" in told
+
+
+def test_a_leader_that_was_set_back_with_its_memory_stops_no_follower() -> None:
+    story = Story(0, (2,))
+    cluster = story.cluster
+    story.write({1, 2}, "shared")
+    leader = story.find_leader({1, 2})
+    older = copy.deepcopy(cluster.members[leader])
+    for _ in range(5):
+        story.write({1, 2}, "kept")
+    cluster.members[leader] = older
+    assert "stops" not in cluster.run(f"propose {leader} other\nstabilize")

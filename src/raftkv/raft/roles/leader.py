@@ -32,6 +32,7 @@ from raftkv.raft.messages import (
     AppendRejected,
     AppendReply,
     Commit,
+    Diverged,
     Heartbeat,
     HeartbeatReply,
     Message,
@@ -199,7 +200,11 @@ class Leader:
     ) -> None:
         match = message.match
         if match > self._state.log.last:
-            # Only a follower that kept what this leader lost could say so; do not believe it.
+            # It has committed what this leader lacks, and no checksum tells before this log is as long.
+            # If it has followed this leader before, this machine was set back. Else the majority has
+            # another history, by the vote of a disk that forgot this one.
+            if self.has_committed_in_term and not progress.match:
+                self._state.outputs.send(sender, Diverged(match))
             return
         is_news = progress.acknowledge(match)
         if progress.state is ProgressState.REPLICATE:
