@@ -18,6 +18,7 @@ import pytest
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, UserSpec
+from etcd_charm.cluster.interfaces.tls import ServerMaterial
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import restoring, snapshots, v2_keys
@@ -212,6 +213,30 @@ def test_restored_data_that_had_no_users_serves_nobody_without_rights(
     monkeypatch.setattr(restoring, "_keep_access", look)
     restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
     assert refusals == ["etcdserver: permission denied"]
+
+
+def test_a_snapshot_is_tried_whatever_the_related_authority_has_signed(
+    started: Started, tmp_path: Path
+) -> None:
+    """Authorities of companies leave loopback out of their certificates."""
+    admin, wanted = started
+    paths, source = Paths(charm=ROOT, root=tmp_path), tmp_path / "snapshot.db"
+    with source.open("wb") as file:
+        admin.save_snapshot(wanted.client_url, file.write)
+    now = dt.datetime.now(dt.timezone.utc)
+    theirs = make_authority("theirs", now)
+    leaf = issue_leaf(theirs, "etcd0", ["192.0.2.1"], now, serves=True)
+    related = ServerMaterial(leaf.certificate, leaf.key, theirs.certificate)
+    bundle = theirs.certificate + wanted.server_bundle
+    wanted = dataclasses.replace(wanted, related_server=related, server_bundle=bundle)
+    assert KeyFiles(paths).write(wanted, now) == theirs.certificate
+    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
+    data = DataDirectory(paths, memory)
+    machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
+    options = RestoreOptions(
+        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True
+    )
+    assert restoring.prepare_restore(machine, wanted, None, options).revision
 
 
 def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: Started) -> None:

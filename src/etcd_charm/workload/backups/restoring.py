@@ -5,6 +5,7 @@ of the old one and starts it; when that does not serve, the old one goes back. W
 is in the memory file before the next effect, so that a hook that died half-way is simply repeated.
 """
 
+import datetime as dt
 import json
 import logging
 import shutil
@@ -21,6 +22,7 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Access, RestoreState
 from etcd_charm.workload.admin import Admin, ask_revision
 from etcd_charm.workload.backups import snapshots, v2_keys
+from etcd_charm.workload.certificates import issue_leaf
 from etcd_charm.workload.cluster_view import is_fence
 from etcd_charm.workload.engines.interface import (
     Engine,
@@ -234,7 +236,7 @@ def prove(
 ) -> Proof:
     """Run a throw-away member on a data directory, on loopback; return what it says of itself.
 
-    It serves with this unit's certificates, whatever the option `tls` says, so that it is asked as
+    It serves TLS, whatever the option `tls` says, so that it is asked as
     `root`: with users in the data no client could ask it for its revision and hash.
 
     With `access` the data gets these users, and auth. Otherwise data that came without users would
@@ -245,26 +247,26 @@ def prove(
         NeedsOperator: it does not come to lead its one-member cluster, or does not take the keys.
     """
     client_port, peer_port = find_ports(2)
-    security = _list_security(machine.paths)
-    client_url = f"{'https' if security else 'http'}://127.0.0.1:{client_port}"
-    peer_url = f"http://127.0.0.1:{peer_port}"
-    tls = machine.admin.tls if security else ClientTLS()
-    config: dict[str, Any] = {
-        "name": wanted.member_name,
-        "data-dir": str(data),
-        "listen-client-urls": client_url,
-        "advertise-client-urls": client_url,
-        "listen-peer-urls": peer_url,
-        "initial-advertise-peer-urls": peer_url,
-        "initial-cluster": f"{wanted.member_name}={peer_url}",
-        "initial-cluster-state": "existing",
-        "log-level": "warn",
-        "quota-backend-bytes": NO_QUOTA,
-        # The audit log is the serving member's, which could not open a file that root has made.
-        **machine.engine.list_options(replace(wanted.settings, audit_log="off")),
-        **security,
-    }
     with tempfile.TemporaryDirectory(prefix="etcd-proof-") as directory:
+        security = _make_security(machine.paths, wanted, Path(directory))
+        client_url = f"{'https' if security else 'http'}://127.0.0.1:{client_port}"
+        peer_url = f"http://127.0.0.1:{peer_port}"
+        tls = machine.admin.tls if security else ClientTLS()
+        config: dict[str, Any] = {
+            "name": wanted.member_name,
+            "data-dir": str(data),
+            "listen-client-urls": client_url,
+            "advertise-client-urls": client_url,
+            "listen-peer-urls": peer_url,
+            "initial-advertise-peer-urls": peer_url,
+            "initial-cluster": f"{wanted.member_name}={peer_url}",
+            "initial-cluster-state": "existing",
+            "log-level": "warn",
+            "quota-backend-bytes": NO_QUOTA,
+            # The serving member could not open an audit log that root has made.
+            **machine.engine.list_options(replace(wanted.settings, audit_log="off")),
+            **security,
+        }
         file = Path(directory) / "proof.yml"
         file.write_text(json.dumps(config))
         arguments = [str(machine.engine.program), "--config-file", str(file)]
@@ -317,15 +319,23 @@ def _keep_access(machine: Machine, url: str, access: Access | None) -> str:
     return ""
 
 
-def _list_security(paths: Paths) -> dict[str, Any]:
-    """Return the options of TLS for clients; none where this unit has no certificate yet."""
-    certificate = paths.tls / "server.crt"
-    if not certificate.is_file():
+def _make_security(paths: Paths, wanted: Wanted, folder: Path) -> dict[str, Any]:
+    """Return the options of TLS for clients; none where this unit has no certificate yet.
+
+    The member gets a certificate of its own: a related authority may have left loopback out.
+    """
+    if not (paths.tls / "server.crt").is_file():
         return {}
+    now = dt.datetime.now(dt.timezone.utc)
+    authority = wanted.authorities.server
+    pair = issue_leaf(authority, wanted.member_name, ["127.0.0.1"], now, serves=True)
+    certificate, key = folder / "server.crt", folder / "server.key"
+    certificate.write_text(pair.certificate + wanted.authorities.server_chain)
+    key.write_text(pair.key)
     return {
         "client-transport-security": {
             "cert-file": str(certificate),
-            "key-file": str(paths.tls / "server.key"),
+            "key-file": str(key),
             "client-cert-auth": True,
             "trusted-ca-file": str(paths.tls / "client-ca.crt"),
         }
