@@ -70,7 +70,8 @@ class KeyFiles:
         """Return this unit's certificate requests, newest first, made as they are needed.
 
         A new one is made when the names have changed, when the certificate ages, or when it is
-        asked for; the one before stays until the new one is answered, so that there is no gap.
+        asked for. The last one with an answer stays until the new one has one, so that there is no
+        gap; one that was refused gives way.
         """
         if not wanted.wants_request:
             return ()
@@ -79,21 +80,20 @@ class KeyFiles:
         names = list_server_names((*addresses.served, *extra), socket.gethostname())
         requests = split_pem(read_text(self._paths.requests))
         related = wanted.related_server
-        is_answered = related is not None and not related.key
-        needs_new = (
+        answered = [one for one in requests if related is not None and one == related.request]
+        is_answered = bool(answered) and answered == requests[:1]
+        if (
             not requests
             or not is_request_for(requests[0], names)
             or self._renews
             or (is_answered and related is not None and is_aging(related.certificate, now))
-        )
-        is_waiting = len(requests) > 1 and related is not None and related.request != requests[0]
-        if needs_new and not (is_waiting and not self._renews):
+        ):
             key = read_text(self._paths.server_key) or make_key()
             host.write_file(self._paths.server_key, key, mode=0o600)
-            mark = uuid.uuid4().hex
-            requests = [make_request(key, addresses.client, names, mark), *requests[:1]]
-        elif related is not None and related.request == requests[0]:
-            requests = requests[:1]
+            newest = make_request(key, addresses.client, names, uuid.uuid4().hex)
+            requests = [newest, *(answered or requests[:1])]
+        elif is_answered:
+            requests = answered
         host.write_file(self._paths.requests, "".join(requests), mode=0o600)
         return tuple(requests)
 
