@@ -2,7 +2,8 @@
 
 The peer and client planes always use the charm's own authorities. The server certificate is the
 related authority's when there is one, else the charm's own. That also signs while the related one's
-certificate is not valid: neither clients nor the charm could talk to the member.
+certificate is not valid: neither clients nor the charm could talk to the member. A related one that
+is valid stays until a better one comes, because some clients know that authority alone.
 """
 
 import datetime as dt
@@ -24,6 +25,7 @@ from etcd_charm.cluster.interfaces.tls import (
 from etcd_charm.workload.certificates import (
     KeyPair,
     encode_crl,
+    find_flaw,
     find_lapse,
     is_aging,
     is_crl_usable,
@@ -160,16 +162,15 @@ class KeyFiles:
         if related is not None and is_pair(related.certificate, key):
             authority = join_authorities(related.ca)
             is_trusted = authority == present or wanted.trusts_related
-            is_showable = self._is_showable(wanted, now)
             is_valid = not find_lapse(related.certificate, authority, now)
-            if is_valid and (is_trusted or not is_showable):
+            if is_valid and (is_trusted or not self._is_showable(wanted, now)):
                 tls = self._paths.tls
                 self._write_private(tls / "server.key", key)
                 self._write_public(tls / "server.crt", related.certificate)
                 host.write_file(self._paths.server_authority, authority, mode=0o600)
                 return authority
-            if present and is_showable:
-                return present
+        if present and wanted.wants_request and self._is_showable(wanted, now):
+            return present
         addresses = wanted.addresses
         extra = fill_names(wanted.settings.extra_sans, wanted.unit)
         names = list_server_names((*addresses.served, *extra), socket.gethostname())
@@ -187,7 +188,10 @@ class KeyFiles:
         present = _read_pair(self._paths.tls / "server.crt", self._paths.tls / "server.key")
         if present is None or not is_pair(present.certificate, present.key):
             return False
-        authority = self._read_related_authority() or wanted.authorities.server.certificate
+        related = self._read_related_authority()
+        if related and find_flaw(present.certificate, related, wanted.addresses.client):
+            return False
+        authority = related or wanted.authorities.server.certificate
         return not find_lapse(present.certificate, authority, now)
 
     def _keep_leaf(

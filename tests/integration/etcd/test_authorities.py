@@ -267,7 +267,7 @@ def test_a_certificate_that_nobody_could_verify_is_not_shown_and_said(juju, keys
         error=jubilant.any_error,
         successes=1,
     )
-    assert all(name.startswith("etcd server") for name in read_issuers(juju).values())
+    assert set(read_issuers(juju).values()) == {"csr-authority 2 intermediate"}, "it serves on"
     juju.config("csr-authority", {"errs": False})
     juju.run("csr-authority/0", "rotate-ca")
     wait_signed(juju, "csr-authority 4 intermediate")

@@ -1,10 +1,16 @@
 """Renewals that go wrong: a client that knows the related authority alone notices none of them."""
 
+import datetime as dt
+import json
+import random
 from dataclasses import replace
 
+import pytest
+
+from etcd_charm.cluster.interfaces.tls import ServerMaterial, decode_signed
 from etcd_charm.workload.certificates import make_authority, read_request_names
-from etcd_charm.workload.engines.interface import Wanted
-from tests.unit.etcd_charm.test_rotation import answered
+from etcd_charm.workload.engines.interface import Addresses, Wanted
+from tests.unit.etcd_charm.test_rotation import answered, demand_trusted, sign
 from tests.unit.etcd_charm.test_workload_files import NOW, authorities, paths
 
 __all__ = ["authorities", "paths"]
@@ -22,3 +28,45 @@ def test_a_name_that_the_authority_does_not_sign_can_be_corrected(paths, authori
     newest, former = keys.keep_requests(name(wanted, "etcd.example.org"), NOW)
     assert "etcd.example.org" in read_request_names(newest)
     assert former == first, "an authority withdraws what is not asked for any more"
+
+
+def test_without_a_usable_answer_the_former_certificate_serves_to_its_end(paths, authorities):
+    keys, _, wanted = answered(paths, authorities, THEIRS, days=3)
+    keys.write(wanted, NOW)
+    unanswered = replace(wanted, related_server=None)
+    assert keys.write(unanswered, NOW) == THEIRS.certificate
+    demand_trusted(paths, THEIRS.certificate, NOW)
+    assert keys.write(unanswered, NOW + dt.timedelta(days=3)) == ""
+
+
+@pytest.mark.parametrize(
+    "change", [{"wants_request": False}, {"addresses": Addresses(*["10.0.0.9"] * 4)}]
+)
+def test_it_goes_with_the_relation_and_with_its_address(paths, authorities, change):
+    keys, _, wanted = answered(paths, authorities, THEIRS)
+    keys.write(wanted, NOW)
+    assert keys.write(replace(wanted, related_server=None, **change), NOW) == ""
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_whatever_is_typed_the_last_names_are_served(paths, authorities, seed):
+    """The authority refuses one name, and signs another so that no client takes it."""
+    rng = random.Random(seed)
+    keys, requests, wanted = answered(paths, authorities, THEIRS)
+    keys.write(wanted, NOW)
+    rows = {requests[0]: sign(requests[0], THEIRS)}
+
+    def read_answer() -> ServerMaterial | None:
+        found = decode_signed(requests, {"certificates": json.dumps(list(rows.values()))})
+        return found if found and "flawed" not in read_request_names(found.request) else None
+
+    for typed in (*rng.choices(["refused", "flawed", "good"], k=12), "last", "last"):
+        wanted = replace(name(wanted, typed), related_server=read_answer())
+        keys.renew(is_wanted=typed != "last" and rng.random() < 0.3)
+        keys.write(wanted, NOW)
+        requests = keys.keep_requests(wanted, NOW)
+        demand_trusted(paths, THEIRS.certificate, NOW)
+        signed = (one for one in requests if "refused" not in read_request_names(one))
+        rows = {one: rows.get(one) or sign(one, THEIRS) for one in signed}
+    assert "last" in read_request_names(requests[0])
+    assert (paths.tls / "server.crt").read_text() == rows[requests[0]]["certificate"]

@@ -366,7 +366,7 @@ def test_a_new_related_authority_signs_when_all_units_trust_it(paths, authoritie
 
     bag = {"certificates": json.dumps([sign(requests[0], new)])}
     related = decode_signed(requests, bag)
-    waits = make_wanted(authorities, related_server=related, trusts_related=False)
+    waits = dataclasses.replace(wanted, related_server=related, trusts_related=False)
     assert keys.write(waits, NOW) == old.certificate
     assert (paths.tls / "server.crt").read_text() == leaf, "the one of before serves on"
     goes = make_wanted(authorities, related_server=related)
