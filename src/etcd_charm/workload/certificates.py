@@ -185,6 +185,13 @@ def read_request_names(request: str) -> set[str]:
     return {_normalise(str(name.value)) for name in extension.value}
 
 
+def read_request_mark(request: str) -> str:
+    """Return the mark that a request was made with."""
+    subject = x509.load_pem_x509_csr(request.encode()).subject
+    marks = subject.get_attributes_for_oid(NameOID.X500_UNIQUE_IDENTIFIER)
+    return str(marks[0].value) if marks else ""
+
+
 def is_request_for(request: str, names: Iterable[str]) -> bool:
     """Whether a request has these names and no others, however their addresses are spelt."""
     return read_request_names(request) == set(map(_normalise, names))

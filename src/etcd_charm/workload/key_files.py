@@ -37,6 +37,7 @@ from etcd_charm.workload.certificates import (
     make_key,
     make_request,
     read_end,
+    read_request_mark,
 )
 from etcd_charm.workload.engines.interface import Followed, Wanted
 from etcd_charm.workload.machine import host
@@ -44,6 +45,8 @@ from etcd_charm.workload.machine.paths import USER, Paths
 
 ROOT = "root"
 """Common name of the charm's own client certificate: etcd's name for the user with all rights."""
+ASK_S = 30
+"""Between two requests at least: by a wrong clock every answer is old, and each one gives a hook."""
 
 
 def list_followed_files(followed: Followed | None) -> dict[str, str]:
@@ -84,15 +87,12 @@ class KeyFiles:
         related = wanted.related_server
         answered = [one for one in requests if related is not None and one == related.request]
         is_answered = bool(answered) and answered == requests[:1]
-        if (
-            not requests
-            or not is_request_for(requests[0], names)
-            or self._renews
-            or (is_answered and related is not None and is_aging(related.certificate, now))
-        ):
+        is_due = is_answered and related is not None and _is_due(related, now)
+        if not requests or not is_request_for(requests[0], names) or self._renews or is_due:
             key = read_text(self._paths.server_key) or make_key()
             host.write_file(self._paths.server_key, key, mode=0o600)
-            newest = make_request(key, addresses.client, names, uuid.uuid4().hex)
+            mark = f"{now.timestamp():.0f}-{uuid.uuid4().hex}"
+            newest = make_request(key, addresses.client, names, mark)
             requests = [newest, *(answered or requests[:1])]
         elif is_answered:
             requests = answered
@@ -251,6 +251,12 @@ class KeyFiles:
             del texts["server.crt"]
         ends = [read_end(text) for text in texts.values()]
         return min(ends, default=None)
+
+
+def _is_due(related: ServerMaterial, now: dt.datetime) -> bool:
+    """Whether to ask again. Earlier charms did not begin the mark of a request with its time."""
+    asked_s = read_request_mark(related.request).rpartition("-")[0] or "0"
+    return is_aging(related.certificate, now) and abs(now.timestamp() - int(asked_s)) >= ASK_S
 
 
 def _loopback() -> tuple[str, ...]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from etcd_charm.cluster.interfaces.tls import ServerMaterial, decode_signed
-from etcd_charm.workload.certificates import make_authority, read_request_names
+from etcd_charm.workload.certificates import make_authority, make_request, read_request_names
 from etcd_charm.workload.engines.interface import Addresses, Wanted
 from tests.unit.etcd_charm.test_rotation import answered, demand_trusted, sign
 from tests.unit.etcd_charm.test_workload_files import NOW, authorities, paths
@@ -70,3 +70,23 @@ def test_whatever_is_typed_the_last_names_are_served(paths, authorities, seed):
         rows = {one: rows.get(one) or sign(one, THEIRS) for one in signed}
     assert "last" in read_request_names(requests[0])
     assert (paths.tls / "server.crt").read_text() == rows[requests[0]]["certificate"]
+
+
+def test_an_answer_that_is_old_when_it_comes_causes_no_request_at_once(paths, authorities):
+    """The authority's clock is behind. Its answers to such requests would never end."""
+    keys, requests, wanted = answered(paths, authorities, THEIRS)
+    row = sign(requests[0], THEIRS, NOW - dt.timedelta(days=2), days=1)
+    related = decode_signed(requests, {"certificates": json.dumps([row])})
+    wanted = replace(wanted, related_server=related)
+    assert keys.keep_requests(wanted, NOW + dt.timedelta(seconds=5)) == requests
+    assert keys.keep_requests(wanted, NOW + dt.timedelta(minutes=5))[1:] == requests
+
+
+def test_the_request_of_an_earlier_charm_is_renewed(paths, authorities):
+    keys, (first,), wanted = answered(paths, authorities, THEIRS)
+    key = paths.server_key.read_text()
+    former = make_request(key, "10.0.0.1", read_request_names(first), "0f" * 16)
+    paths.requests.write_text(former)
+    related = decode_signed([former], {"certificates": json.dumps([sign(former, THEIRS)])})
+    later = NOW + dt.timedelta(days=300)
+    assert keys.keep_requests(replace(wanted, related_server=related), later)[1:] == (former,)
