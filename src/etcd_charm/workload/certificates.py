@@ -430,7 +430,7 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
         root = x509.load_pem_x509_certificate(authority.encode())
     except ValueError as error:
         return f"it cannot be read: {error}"
-    if _normalise(address) not in _read_names(leaf):
+    if _encode_names([address])[0] not in _list_names(leaf):  # an address as a host name is none
         return f"it is not for {address}"
     if not _is_for(ExtendedKeyUsageOID.SERVER_AUTH, leaf):
         return "its extendedKeyUsage is not for servers"
@@ -497,12 +497,16 @@ def _read_end(certificate: x509.Certificate) -> dt.datetime:
     return certificate.not_valid_after_utc
 
 
-def _read_names(certificate: x509.Certificate) -> set[str]:
+def _list_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
     try:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
-        return set()
-    return {_normalise(str(name.value)) for name in extension.value}
+        return []
+    return list(extension.value)
+
+
+def _read_names(certificate: x509.Certificate) -> set[str]:
+    return {_normalise(str(name.value)) for name in _list_names(certificate)}
 
 
 def _normalise(name: str) -> str:
