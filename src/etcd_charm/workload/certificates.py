@@ -31,7 +31,7 @@ Clocks are often hours off while a machine is installed: a time zone taken for U
 are days off. A leaf is still valid for less than the 398 days that browsers accept.
 """
 LAST_CALL = dt.timedelta(minutes=15)
-"""A server gives its certificate up this long before the end: hooks come every five minutes."""
+"""A server gives its certificate up this long before the end: a hook may wait for others."""
 _NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 END = "-----END CERTIFICATE-----"
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:@/-]{0,63}")
@@ -200,8 +200,28 @@ def is_request_for(request: str, names: Iterable[str]) -> bool:
 def is_aging(certificate: str, now: dt.datetime) -> bool:
     """Whether less than a third of a certificate's life is left."""
     leaf = x509.load_pem_x509_certificate(certificate.encode())
-    life = leaf.not_valid_after_utc - leaf.not_valid_before_utc
-    return leaf.not_valid_after_utc - now < life / 3
+    return now > _find_aging(leaf)
+
+
+def _find_aging(certificate: x509.Certificate) -> dt.datetime:
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return end - (end - begin) / 3
+
+
+def _find_last_call(certificate: x509.Certificate) -> dt.datetime:
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return end - min(LAST_CALL, (end - begin) / 10)
+
+
+def find_next_change(certificates: str, now: dt.datetime) -> dt.datetime | None:
+    """Return after which moment `is_aging` or `find_lapse` may next judge one of them otherwise."""
+    known = x509.load_pem_x509_certificates(certificates.encode()) if certificates else []
+    moments = (
+        moment
+        for entry in known
+        for moment in (entry.not_valid_before_utc, _find_aging(entry), _find_last_call(entry))
+    )
+    return min((moment for moment in moments if moment >= now), default=None)
 
 
 def read_serial(certificate: str) -> int:
@@ -457,7 +477,7 @@ def find_lapse(certificate: str, authority: str, now: dt.datetime) -> str:
         begin, end = present.not_valid_before_utc, present.not_valid_after_utc
         if now < begin:
             return f"{name} begins at {begin:%Y-%m-%d %H:%M} UTC: compare the clocks"
-        if end - now < min(LAST_CALL, (end - begin) / 10):
+        if now > _find_last_call(present):
             return f"{name} was good until {end:%Y-%m-%d %H:%M} UTC"
         signers = [entry for entry in (*roots, *between) if _is_issued_by(present, entry)]
         if present in roots or not signers:

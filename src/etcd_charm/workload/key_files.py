@@ -27,6 +27,7 @@ from etcd_charm.workload.certificates import (
     encode_crl,
     find_flaw,
     find_lapse,
+    find_next_change,
     is_aging,
     is_crl_usable,
     is_pair,
@@ -144,7 +145,19 @@ class KeyFiles:
         self._keep_revoked(wanted, now)
         host.write_file(self._paths.admin / "servers.crt", wanted.server_bundle, mode=0o600)
         self._write_followed(wanted.followed)
-        return self._write_server(wanted, now)
+        authority = self._write_server(wanted, now)
+        self._write_due(wanted.related_server, authority, now)
+        return authority
+
+    def _write_due(self, related: ServerMaterial | None, authority: str, now: dt.datetime) -> None:
+        """Tell the watch when to give a hook: the next `update-status` may be an hour away."""
+        texts = [read_text(self._paths.tls / "server.crt"), authority] if authority else []
+        texts += [related.certificate, related.ca] if related is not None else []
+        due = find_next_change("".join(texts), now)
+        if due is None:
+            self._paths.server_due.unlink(missing_ok=True)
+        else:
+            host.write_file(self._paths.server_due, f"{int(due.timestamp()) + 1}\n", mode=0o600)
 
     def _write_followed(self, followed: Followed | None) -> None:
         """Keep the credentials for the cluster that is followed."""

@@ -90,3 +90,25 @@ def test_the_request_of_an_earlier_charm_is_renewed(paths, authorities):
     related = decode_signed([former], {"certificates": json.dumps([sign(former, THEIRS)])})
     later = NOW + dt.timedelta(days=300)
     assert keys.keep_requests(replace(wanted, related_server=related), later)[1:] == (former,)
+
+
+def test_the_hooks_that_the_watch_gives_suffice_without_update_status(paths, authorities):
+    """The certificate begins later, and the authority is silent afterwards."""
+    keys, requests, wanted = answered(paths, authorities, THEIRS)
+    row = sign(requests[0], THEIRS, NOW + dt.timedelta(hours=1), days=3)
+    wanted = replace(
+        wanted, related_server=decode_signed(requests, {"certificates": json.dumps([row])})
+    )
+    now, seen = NOW, []
+    for _ in range(4):
+        is_related = bool(keys.write(wanted, now))
+        seen.append((str(now - NOW), is_related, len(keys.keep_requests(wanted, now))))
+        now = dt.datetime.fromtimestamp(int(paths.server_due.read_text()), dt.timezone.utc)
+    assert seen == [
+        ("0:00:00", False, 1),
+        ("1:00:01", True, 1),
+        ("2 days, 1:00:01", True, 2),
+        ("3 days, 0:45:01", False, 2),
+    ]
+    keys.write(replace(wanted, related_server=None, wants_request=False), now)
+    assert not paths.server_due.exists()

@@ -538,5 +538,26 @@ def test_an_alarm_that_is_raised_or_ends_gives_the_charm_a_hook(paths, authoriti
             os.killpg(watch.pid, signal.SIGKILL)
 
 
+def test_a_certificate_that_is_due_gives_the_charm_one_hook(paths, authorities, tmp_path):
+    told, clock, asked = tmp_path / "told", tmp_path / "clock", tmp_path / "asked"
+    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
+    host.write_file(tmp_path / "date", f"#!/bin/sh\ncat {clock}\n", mode=0o755)
+    host.write_file(tmp_path / "df", f"#!/bin/sh\necho looked >>{asked}\n", mode=0o755)
+    script = tmp_path / "watch.sh"
+    script.write_text(render_watch(paths, authorities))
+    path = f"{tmp_path}:{os.environ['PATH']}"
+    environment = {"PATH": path, "TABLES": str(tmp_path), "PAUSE_S": "0.05"}
+    with subprocess.Popen(["/bin/sh", script], env=environment, start_new_session=True) as watch:
+        try:
+            for due_s, now_s, hooks_count in ((9, 8, 0), (9, 9, 1), (9, 10, 1), (20, 30, 2)):
+                host.write_file(clock, f"{now_s}\n", mode=0o644)
+                host.write_file(paths.server_due, f"{due_s}\n", mode=0o644)
+                before = count_lines(asked)
+                wait_for(lambda before=before: count_lines(asked) >= before + 3, 60, "it looks")
+                assert count_lines(told) == hooks_count, (due_s, now_s)
+        finally:
+            os.killpg(watch.pid, signal.SIGKILL)
+
+
 def count_lines(file: Path) -> int:
     return len(file.read_text().splitlines()) if file.exists() else 0

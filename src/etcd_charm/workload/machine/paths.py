@@ -92,6 +92,11 @@ class Paths:
         return self.admin / "server-authority.crt"
 
     @property
+    def server_due(self) -> Path:
+        """When a related certificate next needs a hook, in seconds of Unix time; absent for never."""
+        return self.admin / "server-due"
+
+    @property
     def admin(self) -> Path:
         """The charm's own client certificate; only root may look inside."""
         return self.etc / "charm"
