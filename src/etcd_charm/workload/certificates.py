@@ -448,9 +448,10 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
     try:
         leaf, *between = x509.load_pem_x509_certificates(certificate.encode())
         root = x509.load_pem_x509_certificate(authority.encode())
-    except ValueError as error:
+        names = _list_names(leaf)  # extensions are parsed when they are first asked for
+    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
         return f"it cannot be read: {error}"
-    if _encode_names([address])[0] not in _list_names(leaf):  # an address as a host name is none
+    if _encode_names([address])[0] not in names:  # an address as a host name is none
         return f"it is not for {address}"
     if not _is_for(ExtendedKeyUsageOID.SERVER_AUTH, leaf):
         return "its extendedKeyUsage is not for servers"

@@ -157,16 +157,28 @@ def test_a_certificate_beyond_the_names_of_its_authority_is_not_used(bench, doma
     assert ("permitted subtree violation" in state.unit_status.message) is not is_used
 
 
-def test_an_address_that_is_signed_as_a_host_name_does_not_count(bench):
-    """Clients that dial an address look at the addresses of a certificate alone."""
+NAMES = x509.SubjectAlternativeName.oid
+
+
+@pytest.mark.parametrize(
+    ("extensions", "words"),
+    [
+        ([x509.SubjectAlternativeName([x509.DNSName("192.0.2.0")])], "it is not for 192.0.2.0"),
+        ([x509.UnrecognizedExtension(NAMES, b"IP:192.0.2.0")], "it cannot be read"),
+        ([x509.BasicConstraints(False, None)] * 2, "it cannot be read"),
+    ],
+    ids=["an address as a host name", "broken", "twice"],
+)
+def test_a_certificate_with_odd_extensions_is_not_used(bench, extensions, words):
     known = x509.load_pem_x509_certificate(LEAF.certificate.encode())
     times = (known.not_valid_before_utc, known.not_valid_after_utc)
-    builder = x509.CertificateBuilder(known.issuer, known.subject, known.public_key(), 1, *times)
-    names = x509.SubjectAlternativeName([x509.DNSName("192.0.2.0")])
+    listed = [x509.Extension(value.oid, False, value) for value in extensions]
+    builder = x509.CertificateBuilder(
+        known.issuer, known.subject, known.public_key(), 1, *times, listed
+    )
     key: Any = serialization.load_pem_private_key(CA.key.encode(), None)
-    leaf = builder.add_extension(names, False).sign(key, hashes.SHA256())
-    text = leaf.public_bytes(serialization.Encoding.PEM).decode()
+    text = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
     bag = {"ca": CA.certificate, "etcd_0.server.cert": text, "etcd_0.server.key": LEAF.key}
     b, state = answer(bench, remote_units_data={0: bag})
     assert b.engine.prepared[-1].related_server is None
-    assert "it is not for 192.0.2.0" in state.unit_status.message
+    assert words in state.unit_status.message
