@@ -348,7 +348,10 @@ class Archiver:
         return Following(client, collector, keep, report, self._note)
 
     def _note(self, _: int, second: int) -> None:
-        self._kept_s, self._is_stuck = second, False
+        """Take note of progress. After a pause it is shown at once: till then the status warns."""
+        former_s, self._kept_s, self._is_stuck = self._kept_s, second, False
+        if second - former_s > PAUSE_MAX_S:
+            self._has_news.set()
 
     def _find_end(self, client: Client, folder: Path) -> int:
         """The last revision that is archived, by changes or by a snapshot; 0 if there is none.

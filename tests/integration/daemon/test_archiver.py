@@ -141,6 +141,16 @@ def test_no_change_is_missing_when_the_bucket_was_away_and_the_leader_changed(
     assert not list(one.home.glob("changes/*/*.changes"))
 
 
+def test_one_that_has_caught_up_shows_that_at_once(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Until then the status says that it is behind. In a quiet cluster no segment wakes it."""
+    monkeypatch.setattr(archiver, "PAUSE_MAX_S", 3600.0)
+    unit = Unit(cluster, tmp_path, FakeStore())
+    with unit.run():
+        wait_for(lambda: unit.until_s, 10, "its progress is shown")
+
+
 class SlowStore(FakeStore):
     """Something happens before it lists a cluster's segments."""
 
