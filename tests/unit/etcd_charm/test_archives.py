@@ -572,6 +572,17 @@ def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
     )
 
 
+def test_a_damaged_segment_hides_no_snapshot(bench, store):
+    b, state = related(bench)
+    name = name_segment(21, 30)
+    store.objects[f"app/changes/1/{name}"] = b""
+    b.engine.store = place_in(state, store)
+    results = act(b, state, "list-snapshots")
+    assert results["output"].count("id=") == 3
+    assert results["restorable"].startswith("not known: from 2026-01-02 on: ")
+    assert name in results["restorable"]
+
+
 def test_a_rebuild_begins_a_branch_where_its_survivor_was(bench):
     b, state = related(bench)
     for number in (1, 2):

@@ -97,10 +97,13 @@ class Past:
 
 def _describe(archive: "ArchiveStore", found: list[Restorable]) -> str:
     """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
-    one = next((one for one in found if archive.has_key(one)), None)
-    if one is None:
-        return f"not with this snapshot-key: from {found[0].base.made_at} on"
-    end = archive.read_end(one)
+    try:
+        one = next((one for one in found if archive.has_key(one)), None)
+        if one is None:
+            return f"not with this snapshot-key: from {found[0].base.made_at} on"
+        end = archive.read_end(one)
+    except NeedsOperator as need:  # the snapshots and the other histories are wanted all the more
+        return f"not known: from {found[0].base.made_at} on: {need}"
     how = f", from before a {one.reuse}: revision= needs id={one.base.snapshot_id}"
     return (
         f"{one.base.made_at} (revision {one.base.last_revision}) to "
