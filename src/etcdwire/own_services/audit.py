@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
+import base64
+from collections.abc import Mapping
+from typing import Any, Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
@@ -40,3 +42,14 @@ class AuditResponse(Message):
     """The name of a file of which only a part could be read."""
     dropped: int = of(7, "int64")
     """Requests that were not logged, as lines of this piece say since the time that was asked for."""
+
+
+def read_range(fields: Mapping[str, Any]) -> tuple[bytes, bytes]:
+    """The key and the end that a line of the log, or one of its changes, names."""
+
+    def read(name: str) -> bytes:
+        if f"{name}_base64" in fields:
+            return base64.b64decode(fields[f"{name}_base64"])
+        return str(fields.get(name, "")).encode("utf-8", "surrogateescape")
+
+    return read("key"), read("range_end")

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.key_ranges import prefix_end
-from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse
+from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse, read_range
 from kvclient import Client, KvClientError, RequestError
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosing import find_span
@@ -165,9 +165,8 @@ def _plain(text: str) -> str:
 
 
 def _keys_text(fields: dict[str, Any]) -> str:
-    key = json.dumps(fields.get("key", fields.get("key_base64")), ensure_ascii=False)
-    end = fields.get("range_end", fields.get("range_end_base64"))
-    text = f"{key} to {json.dumps(end, ensure_ascii=False)}" if end else key
+    key, end = read_range(fields)
+    text = f"{printing.quoted(key)} to {printing.quoted(end)}" if end else printing.quoted(key)
     return (
         f"{fields['method']} {text}" if "changes" not in fields and "time" not in fields else text
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import time
@@ -11,6 +10,7 @@ from json.encoder import encode_basestring
 from typing import Any, Final
 
 from etcdwire.key_ranges import prefix_end
+from etcdwire.own_services.audit import read_range
 from raftkv.api.v2.keys import PREFIX
 
 _MANY_KEYS: Final = (b'"range_end', b"_base64", PREFIX.encode())
@@ -62,24 +62,15 @@ def _changed(record: Mapping[str, Any]) -> Iterator[Range]:
     """The ranges that a request changed, or was to change."""
     method = str(record.get("method", ""))
     if method in _WRITES:
-        yield _range_of(record)
+        yield read_range(record)
     for change in record.get("changes", ()):
-        yield _range_of(change)
+        yield read_range(change)
     verb, _, path = method.partition(" ")
     if path.startswith(PREFIX) and verb not in ("GET", "HEAD"):
         key = path.removeprefix(PREFIX).rstrip("/").encode("utf-8", "surrogateescape")
         yield key, b""
         if verb != "PUT":  # a directory, which ended with its keys or got one with a number
             yield key + b"/", key + b"0"
-
-
-def _range_of(fields: Mapping[str, Any]) -> Range:
-    def read(name: str) -> bytes:
-        if f"{name}_base64" in fields:
-            return base64.b64decode(fields[f"{name}_base64"])
-        return str(fields.get(name, "")).encode("utf-8", "surrogateescape")
-
-    return read("key"), read("range_end")
 
 
 def _overlap(one: Range, other: Range) -> bool:

@@ -1,0 +1,20 @@
+"""The table of ``raftkvctl audit``."""
+
+import pytest
+
+from raftkvctl.cluster.auditing import HEADS, _row
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [
+        ({"key": "äpp/", "range_end": "äpp0"}, '"äpp/" to "äpp0"'),
+        ({"key_base64": "Yf8=", "range_end": "\0"}, r'"a\xff" to "\x00"'),
+        ({"key": "a", "range_end_base64": "/w=="}, r'"a" to "\xff"'),
+        ({"key": "\x9b2J"}, r'"\u009b2J"'),
+        ({"changes": [{"method": "Put", "key_base64": "/w=="}]}, r'Put "\xff"'),
+    ],
+)
+def test_a_key_is_shown_as_itself_and_no_terminal_obeys_it(fields: dict, shown: str) -> None:
+    row = _row({"time": "2026-12-18T14:03:20.367Z", "method": "Txn", **fields})
+    assert row[HEADS.index("KEYS")] == shown
