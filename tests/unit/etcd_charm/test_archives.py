@@ -124,6 +124,15 @@ def test_an_archiver_that_a_signal_ends_starts_again(collects, when, tmp_path, m
     assert f"Restart={when}\n" in paths.find_unit_file(service.SERVICE).read_text()
 
 
+def test_systemd_refuses_no_start_of_the_archiver(tmp_path, monkeypatch):
+    """By default it does so with the sixth order in ten seconds, and starts it no more."""
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    monkeypatch.setattr(host, "run_program", note_commands(paths, "multi-user.target")[1])
+    service.keep(paths, "etcd/0", ORDER)
+    text = paths.find_unit_file(service.SERVICE).read_text()
+    assert "\nStartLimitIntervalSec=0\n" in text.partition("[Service]")[0]
+
+
 def test_an_archiver_that_says_nothing_is_reported(tmp_path, monkeypatch):
     paths = Paths(charm=tmp_path, root=tmp_path)
     monkeypatch.setattr(host, "run_program", note_commands(paths, "multi-user.target")[1])

@@ -110,7 +110,10 @@ def _hash_files(paths: Paths) -> str:
 
 
 def _render(paths: Paths, unit: str, *, collects: bool) -> str:
-    """Return the unit file. One that collects ends well only on a signal, which may be anybody's."""
+    """Return the unit file. One that collects ends well only on a signal, which may be anybody's.
+
+    Starts have no limit: those of hooks count, too, and no later hook repeats a refused one.
+    """
     restart = "always" if collects else "on-failure"
     own = [path for path in sys.path if Path(path).is_relative_to(paths.charm)]
     words = [sys.executable, "-S", "-m", "etcd_charm.workload.archiver", str(paths.charm)]
@@ -118,7 +121,8 @@ def _render(paths: Paths, unit: str, *, collects: bool) -> str:
     path = host.quote_for_systemd(f"PYTHONPATH={':'.join(own)}")
     return (
         f"[Unit]\nDescription=Archives the changes of the cluster for unit {unit}\n"
-        f"After=network-online.target\n\n[Service]\nExecStart={command}\nEnvironment={path}\n"
+        "After=network-online.target\nStartLimitIntervalSec=0\n\n"
+        f"[Service]\nExecStart={command}\nEnvironment={path}\n"
         f"Restart={restart}\nRestartSec=10\nNice=10\nNoNewPrivileges=true\n\n"
         "[Install]\nWantedBy=multi-user.target\n"
     )
