@@ -6,6 +6,7 @@ A seed is one story of a bucket. Each value is written once, so a mix of two his
 import random
 import shutil
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -244,6 +245,16 @@ class Story:
             assert self.archive.has_changes_of(found, made) or not is_dated
             assert not self.archive.has_changes_of(found, made + 1)
 
+    def check_key(self, found: Restorable) -> None:
+        """The part that is listed for a key ends exactly where that opens no more."""
+        part = self.archive.cut_to_key(found)
+        assert (part == found) == self.archive.has_key(found)
+        if part.last_revision > part.base.revision:
+            assert self.archive.has_key(part)
+            assert self.archive.read_end(part).last == part.last_revision
+            longer = replace(found, chain=found.chain[: len(part.chain) + 1])
+            assert part == found or not self.archive.has_key(longer)
+
     def restore_to(self, point: Point) -> list[Row] | None:
         """What the action restores; nothing if it refuses."""
         present = Present(self.branch, None if self.raises_revisions else f"{self.cluster:x}")
@@ -308,6 +319,7 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     for number, found in enumerate(story.archive.list_restorable()):
         if story.archive.has_key(found) and found.history not in story.strayed:
             story.check(found, tmp_path / str(number))
+        story.check_key(found)
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

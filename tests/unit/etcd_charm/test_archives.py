@@ -581,6 +581,18 @@ def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
     )
 
 
+def test_what_a_former_key_opens_is_listed_with_it(bench, store):
+    b, state = related(bench)
+    for first, key in ((31, KEY), (41, "")):
+        span = (first, first + 9)
+        ArchiveStore(store, "app", key).put("1", name_segment(*span), make_segment(*span))
+    b.engine.store = place_in(state, store)
+    assert act(b, state, "list-snapshots")["restorable"] == (
+        f"2026-01-02 (revision 5) to {format_time(NOON + 30)} (revision 30), "
+        "then with another snapshot-key"
+    )
+
+
 def test_a_damaged_segment_hides_no_snapshot(bench, store):
     b, state = related(bench)
     name = name_segment(21, 30)
@@ -622,7 +634,9 @@ def test_the_leader_begins_one_branch_for_an_archiver_that_asks_for_it(bench):
 
 def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):
     b, state = related(bench)
-    ArchiveStore(store, "app", KEY).put("1", name_segment(31, 40), make_segment(31, 40))
+    for span in ((1, 10), (21, 30)):
+        data = store.objects.pop(f"app/changes/1/{name_segment(*span)}")
+        ArchiveStore(store, "app", KEY).put("1", name_segment(*span), data)
     b.engine.store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"].startswith("not with this snapshot-key")
 

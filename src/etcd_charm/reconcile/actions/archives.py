@@ -98,7 +98,9 @@ class Past:
 def _describe(archive: "ArchiveStore", found: list[Restorable]) -> str:
     """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
     try:
-        one = next((one for one in found if archive.has_key(one)), None)
+        whole = next((one for one in found if archive.has_key(one)), None)
+        parts = map(archive.cut_to_key, found)
+        one = whole or next((one for one in parts if one.last_revision > one.base.revision), None)
         if one is None:
             return f"not with this snapshot-key: from {found[0].base.made_at} on"
         end = archive.read_end(one)
@@ -108,7 +110,7 @@ def _describe(archive: "ArchiveStore", found: list[Restorable]) -> str:
     return (
         f"{one.base.made_at} (revision {one.base.last_revision}) to "
         f"{format_time(end.last_second)} (revision {end.last})"
-        f"{how if one.reuse else ''}"
+        f"{'' if whole else ', then with another snapshot-key'}{how if one.reuse else ''}"
     )
 
 

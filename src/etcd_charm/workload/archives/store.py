@@ -9,6 +9,7 @@ import math
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
 from typing import IO, Final
@@ -286,18 +287,28 @@ class ArchiveStore:
 
     def has_key(self, found: Restorable) -> bool:
         """Whether the key opens a snapshot and all changes after it: it may have been another in between."""
-        base = found.base
-        later = [found.segments[span] for span in found.chain if span.last > base.revision]
         self._opened.intersection_update(found.segments.values())
-        return self._opens((base.snapshot_id,)) and self._opens(reversed(later))
+        return self._opens((found.base.snapshot_id,)) and self._opens(reversed(_name_later(found)))
+
+    def cut_to_key(self, found: Restorable) -> Restorable:
+        """Return it up to the first changes with another key; without any if its snapshot has one."""
+        if not self._opens((found.base.snapshot_id,)):
+            return replace(found, chain=())
+        closed = self._find_closed(_name_later(found))
+        chain = takewhile(lambda span: found.segments[span] != closed, found.chain)
+        return replace(found, chain=tuple(chain))
 
     def _opens(self, names: Iterable[str]) -> bool:
+        return not self._find_closed(names)
+
+    def _find_closed(self, names: Iterable[str]) -> str:
+        """Return the first object that has another key; empty if none has."""
         asked = [name for name in names if name.endswith(ENCRYPTED) and name not in self._opened]
         for name, start in self._objects.read_all(asked, encryption.HEADER_BYTES):
             if encryption.has_another_key(start, self._key):
-                return False
+                return name
             self._opened.add(name)
-        return True
+        return ""
 
     def read_end(self, found: Restorable) -> Header:
         """Return what the last segment that continues a snapshot says of itself.
@@ -403,6 +414,11 @@ class ArchiveStore:
             with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
                 return _read_changes(self._open(name, data), Span(revision, revision))
         return []
+
+
+def _name_later(found: Restorable) -> list[str]:
+    """Return the segments with changes after the snapshot, in their order."""
+    return [found.segments[span] for span in found.chain if span.last > found.base.revision]
 
 
 def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
