@@ -257,7 +257,7 @@ class Story:
 
     def restore_to(self, point: Point) -> list[Row] | None:
         """What the action restores; nothing if it refuses."""
-        present = Present(self.branch, None if self.raises_revisions else f"{self.cluster:x}")
+        present = Present(self.branch, f"{self.cluster:x}", not self.raises_revisions)
         shutil.rmtree(changes := self.homes / "restored", ignore_errors=True)
         changes.mkdir(parents=True)
         try:

@@ -515,6 +515,21 @@ def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, s
         act(b, state, "restore", time=format_time(NOON + second))
 
 
+@pytest.mark.parametrize("cluster", ["1", "2"])
+def test_who_is_offered_the_end_of_a_former_cluster_is_told_so(bench, store, cluster):
+    b, state = related(bench)
+    b.engine.store = place_in(state, store)
+    state.get_relations("cluster")[0].local_app_data["cluster-id"] = cluster
+
+    def refuse(*_):
+        raise NeedsOperator("name that revision to go there")
+
+    b.engine.replay_changes = refuse
+    with pytest.raises(testing.ActionFailed, match="name that revision") as refusal:
+        act(b, state, "verify-snapshot", time=format_time(NOON + 99))
+    assert ("from before a restore" in refusal.value.message) == (cluster == "2")
+
+
 def test_a_time_in_a_branch_that_the_bucket_never_knew_names_no_other_history(bench, store):
     """Three rebuilds while it was away: only the name of the last one tells of the second."""
     b, state = related(bench)

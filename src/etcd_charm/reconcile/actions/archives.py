@@ -11,7 +11,7 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import find_folder
 from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
-from etcd_charm.reconcile.relations.branches import read_branch, read_reusing_cluster
+from etcd_charm.reconcile.relations.branches import read_present
 from etcd_charm.workload.archives.choice import UNKNOWN, Point, Present, Restorable
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import Workload
@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from etcd_charm.workload.archives.store import ArchiveStore
 
 KEEP_TIME: Final = "another history may have the same revisions, so keep time= beside revision="
+BEFORE_RESTORE: Final = (
+    "these changes are from before a restore, and those after it need a snapshot from after it"
+)
 
 
 class Past:
@@ -45,16 +48,13 @@ class Past:
         key = read_snapshot_key(self._charm)
         return ArchiveStore(self._workload.open_store(bucket), folder, key)
 
-    def _read_present(self) -> Present:
-        return Present(read_branch(self._charm), read_reusing_cluster(self._charm))
-
     def describe(self) -> dict[str, str]:
         """Return from where to where a restore may go, for each cluster that there was."""
         archive = self._open()
         if archive is None:
             return {}
         found: dict[tuple[str, int], list[Restorable]] = {}
-        for one in archive.list_restorable(self._kept, self._read_present()):
+        for one in archive.list_restorable(self._kept, read_present(self._charm)):
             found.setdefault((one.history, one.last_revision), []).insert(0, one)
         lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
         return {"restorable": "\n".join(lines)} if lines else {}
@@ -74,7 +74,8 @@ class Past:
                 "time= and revision= are for changes in a bucket: relate s3-parameters"
             )
         is_own = find_folder(point.snapshot_id) in ("", choose_folder(self._charm))
-        chosen = archive.choose(point, self._kept, self._read_present() if is_own else UNKNOWN)
+        present = read_present(self._charm) if is_own else UNKNOWN
+        chosen = archive.choose(point, self._kept, present)
         with self._workload.open_scratch_folder() as folder:
             changes = folder / "changes"
             changes.mkdir()
@@ -87,12 +88,18 @@ class Past:
             try:
                 later = self._workload.replay_changes(source, changes, [until])
             except NeedsOperator as need:
-                if not point.revision and (chosen.reuse or chosen.history != chosen.base.history):
-                    needs_id = chosen.needs_id(point.second) or point.snapshot_id
-                    more = f" and id={chosen.base.snapshot_id}" if needs_id else ""
-                    raise NeedsOperator(f"{need}; {KEEP_TIME}{more}") from need
-                raise
+                advice = _list_advice(chosen, point, present)
+                raise NeedsOperator("; ".join((str(need), *advice))) from need
             yield later
+
+
+def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator[str]:
+    """Give what an operator has to know before naming the revision that a replay suggests."""
+    if not point.revision and (chosen.reuse or chosen.history != chosen.base.history):
+        needs_id = chosen.needs_id(point.second) or point.snapshot_id
+        yield KEEP_TIME + (f" and id={chosen.base.snapshot_id}" if needs_id else "")
+    if present.is_after(chosen.history):
+        yield BEFORE_RESTORE
 
 
 def _describe(archive: "ArchiveStore", found: list[Restorable]) -> str:

@@ -8,6 +8,7 @@ from etcd_charm.cluster.facts import Rebuild
 from etcd_charm.cluster.interfaces.histories import make_branch
 from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
+from etcd_charm.workload.archives.choice import UNKNOWN, Present
 
 
 def read_branch(charm: ops.CharmBase) -> str:
@@ -16,16 +17,14 @@ def read_branch(charm: ops.CharmBase) -> str:
     return peers.data[charm.app].get(bags.BRANCH, "") if peers else ""
 
 
-def read_reusing_cluster(charm: ops.CharmBase) -> str | None:
-    """Return the present cluster if it may have the revisions of a former one again.
-
-    Not every etcd raises them in a restore.
-    """
+def read_present(charm: ops.CharmBase) -> Present:
+    """Return which history the cluster has now. Not every etcd raises revisions in a restore."""
     peers = charm.model.get_relation(PEER_BINDING)
     if peers is None:
-        return None
+        return UNKNOWN
     claim = bags.decode_claim(bag := peers.data[charm.app])
-    return bag.get(bags.CLUSTER_ID, "") if claim and claim.engine == "etcd" else None
+    reuses = claim is not None and claim.engine == "etcd"
+    return Present(read_branch(charm), bag.get(bags.CLUSTER_ID, ""), reuses_revisions=reuses)
 
 
 def show_revision(charm: ops.CharmBase, rebuild_id: str, revision: int) -> None:

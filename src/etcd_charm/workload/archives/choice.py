@@ -41,13 +41,15 @@ class Present:
     """What the application knows of its cluster, and the bucket may not."""
 
     branch: str = ""
-    reusing_cluster: str | None = None
-    """Its ID, if it may have the revisions of a former cluster again."""
+    cluster: str | None = None
+    """Its ID; empty while none is recorded."""
+    reuses_revisions: bool = False
+    """Whether it may have those of a former cluster again."""
 
-    def has_replaced(self, history: str) -> bool:
-        """Whether a history is of such a former cluster."""
+    def is_after(self, history: str) -> bool:
+        """Whether a history is of a cluster from before a restore."""
         own = parse_history(history)
-        return own is not None and self.reusing_cluster not in (None, own.cluster)
+        return own is not None and self.cluster not in (None, own.cluster)
 
 
 UNKNOWN: Final = Present()

@@ -224,7 +224,7 @@ class ArchiveStore:
                 known[history],
                 tuple(find_chain(own, base.revision)),
                 own,
-                present.has_replaced(history),
+                present.reuses_revisions and present.is_after(history),
             )
             for base in bases
             for history, own in segments.items()
