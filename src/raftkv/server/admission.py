@@ -10,22 +10,33 @@ from __future__ import annotations
 
 import http.client
 import logging
+import select
+import socket
 import ssl
-from collections.abc import Iterable
+import time
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Final
+from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.members.forcing import read_membership
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.join import REMEDY, Answer, fetch_members, refuse_if_seen
+from raftkv.server.peers.links import RECONNECT_MAX_S, read_hello
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
+from raftkv.server.sockets.listeners import BACKLOG, Bound
 from raftkv.values import Member, Membership
 
 TIMEOUT_S: Final = 1.0
 """A start waits this long at most for members that do not answer."""
+CALLED_WITHIN_S: Final = RECONNECT_MAX_S + 0.5
+"""A member that runs calls each one that it misses so often."""
+CALLER_TIMEOUT_S: Final = 0.5
+_THIS_MACHINE: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _LOG: Final = logging.getLogger("raftkv")
 
 
@@ -56,6 +67,46 @@ def check_not_seen(config: Config, context: ssl.SSLContext | None) -> None:
                 "add it again and start it with --initial-cluster-state existing",
             )
         refuse_if_seen(known, asked.url)
+
+
+def check_not_called(config: Config, bound: Sequence[Bound], tls: ssl.SSLContext | None) -> None:
+    """Before founding alone: the cluster may have grown since the flags were written.
+
+    They name nobody to ask, and this member would be a majority. So it waits to be called, unless no
+    other machine could.
+
+    Raises:
+        ConfigError: a member of that cluster calls it.
+    """
+    founders = config.founding_members()
+    if (
+        len(founders) > 1
+        or {urlsplit(url).hostname for url in config.advertise_peer} <= _THIS_MACHINE
+    ):
+        return
+    own = f"{founders[0].member_id:x}"  # a restore keeps it, though not the cluster's ID
+    listeners = {one.socket: one.url for one in bound if one.plane == "peer"}
+    for listener in listeners:
+        listener.listen(BACKLOG)
+    until_s = time.monotonic() + CALLED_WITHIN_S
+    while (left_s := until_s - time.monotonic()) > 0:
+        for listener in select.select(listeners, (), (), left_s)[0]:
+            said = _hear(listener, tls if listeners[listener].is_tls else None)
+            if said.get("to") == own:
+                raise ConfigError(
+                    f"member {own} has already been bootstrapped: member {said.get('from')} of "
+                    f"its cluster calls it, but its disk is empty here. Mount its disk, or {REMEDY}. "
+                    "To begin anew, stop the other members or give another --initial-cluster-token",
+                )
+
+
+def _hear(listener: socket.socket, tls: ssl.SSLContext | None) -> dict[str, object]:
+    """The introduction of the next caller; empty if it is no member. Either has to call again."""
+    with suppress(OSError), listener.accept()[0] as raw:
+        raw.settimeout(CALLER_TIMEOUT_S)
+        with tls.wrap_socket(raw, server_side=True) if tls else raw as caller:
+            return read_hello(caller)
+    return {}
 
 
 def check_restart(config: Config, opened: Opened, context: ssl.SSLContext | None) -> None:

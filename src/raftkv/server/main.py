@@ -19,7 +19,7 @@ from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.codecs.commands import LOGGED_DEPTH_MAX
-from raftkv.server.admission import check_not_seen, check_restart
+from raftkv.server.admission import check_not_called, check_not_seen, check_restart
 from raftkv.server.audit_log import AuditLog
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.data_dir import Opened
@@ -144,6 +144,7 @@ class _Daemon:
         if not is_restart:
             if config.is_new_cluster:
                 check_not_seen(config, contexts.dial)
+                check_not_called(config, bound, contexts.members)
                 data_dir.found_cluster(config)
             else:
                 data_dir.make_private(config)

@@ -135,6 +135,13 @@ def hello(kind: str, host: PeerHost, to: MemberId, more: dict[str, Any] | None =
     return MAGIC + json.dumps(line).encode() + b"\n"
 
 
+def read_hello(caller: socket.socket) -> dict[str, Any]:
+    """What ``hello`` has written; empty for anything else. Blocks."""
+    with caller.makefile("rb") as file:
+        is_member = file.read(len(MAGIC)) == MAGIC
+        return _read_json(file.readline(HELLO_BYTES_MAX)) if is_member else {}
+
+
 def limit_unacknowledged(transport: asyncio.BaseTransport) -> None:
     """Apply ``UNACKNOWLEDGED_MS``, where the system can."""
     with contextlib.suppress(AttributeError, OSError):  # not Linux; or closed already
