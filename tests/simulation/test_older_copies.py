@@ -153,3 +153,50 @@ def test_a_leader_that_was_set_back_with_its_memory_stops_no_follower() -> None:
         story.write({1, 2}, "kept")
     cluster.members[leader] = older
     assert "stops" not in cluster.run(f"propose {leader} other\nstabilize")
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_founder_from_before_its_cluster_grew_stops(seed: int) -> None:
+    story = Story(seed, (1,))
+    cluster, chance, members = story.cluster, story.chance, {1}
+    story.write(members, "shared")
+    older = copy.deepcopy(cluster.members[1])
+    story.grow(members, chance.randint(2, 3))
+    cluster.run("crash 1")
+    for _ in range(chance.randint(1, 12)):
+        story.write(members - {1}, "missed")
+    leader = story.find_leader(members - {1})
+    cluster.members[1] = older
+    cluster.run("crash 1\nrestart 1\ntick 1\nstabilize")
+    assert "1 stops" in cluster.run(f"tick {leader}\nstabilize")
+    assert story.running()[leader].leader_id == leader
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_voter_that_lacks_what_its_leader_remembers_stops(seed: int) -> None:
+    story = Story(seed, (3, 5))
+    cluster, chance = story.cluster, story.chance
+    members = set(cluster.members)
+    story.write(members, "shared")
+    leader = story.find_leader(members)
+    follower = chance.choice(sorted(members - {leader}))
+    older = copy.deepcopy(cluster.members[follower])  # with its memory, so no start checks it
+    for _ in range(chance.randint(1, 12)):
+        story.write(members, "forgotten")
+    cluster.members[follower] = older
+    assert f"{follower} stops" in cluster.run(f"tick {leader}\nstabilize")
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_learner_that_begins_again_catches_up(seed: int) -> None:
+    story = Story(seed, (1, 3))
+    cluster = story.cluster
+    members = set(cluster.members)
+    cluster.run(f"change {story.find_leader(members)} ADD_LEARNER 9\njoin 9")
+    for _ in range(story.chance.randint(1, 12)):
+        story.write(members, "before")
+    cluster.run("join 9")
+    story.write(members, "after")
+    for _ in range(3):
+        story.run_round()
+    assert cluster.members[9].machine.commands == cluster.members[1].machine.commands

@@ -8,6 +8,8 @@ Which messages may change the term (etcd's rules; 0 means the message has no ter
 ================ ============================== ==============================================
 message's term   kind                           rule
 ================ ============================== ==============================================
+higher, equal    Append, Heartbeat, ... while   this member stops: it has forgotten the others
+                 it leads as the only voter
 higher           Vote, PreVote, leader is alive ignored: a member that was cut off, or was
                  and no transfer                removed and does not know it, disturbs nobody
 higher           PreVote                        answered, own term stays
@@ -102,9 +104,12 @@ class RaftCore:
         """Take a message: first its term, then its meaning for the role."""
         state = self.state
         term = message.term
+        kind = type(message)
+        if kind in _FROM_LEADER and term >= state.term and self._leads_alone():
+            state.outputs.forgotten_at = state.log.last
+            return
         if term != state.term and term and not self._settle_term(sender, message, term):
             return
-        kind = type(message)
         role = self.role
         if kind in _FROM_LEADER:
             if role.name is RoleName.LEADER:
@@ -257,6 +262,11 @@ class RaftCore:
         elif kind is PreVote:
             state.outputs.send(sender, PreVoteReply(Term(state.term), is_granted=False))
         return False
+
+    def _leads_alone(self) -> bool:
+        """Whether nobody else can lead, unless this disk is from before the cluster grew."""
+        role = self.role
+        return type(role) is Leader and self.state.is_only_voter and role.may_change_voters()
 
     def _has_living_leader(self) -> bool:
         state = self.state

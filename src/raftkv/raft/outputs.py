@@ -55,6 +55,7 @@ class Outputs:
 
     __slots__ = (
         "_promises",
+        "forgotten_at",
         "install",
         "kept_reads",
         "messages",
@@ -75,6 +76,8 @@ class Outputs:
         """(context, index) of this member's own reads that a quorum confirmed."""
         self.install: tuple[Index, Term] | None = None
         """A received snapshot that the driver should install now."""
+        self.forgotten_at = 0
+        """The leader has shown that this member lacks what it had acknowledged, at this index."""
         self.pending: deque[PendingWrite] = deque()
         self.sequence = 0
 

@@ -301,6 +301,8 @@ class Replica(ReplicaViews):
         message = received.message
         if message.term:
             self._core.receive(received.sender, message)
+            if self._core.state.outputs.forgotten_at:
+                self._effects.diverged_at = self._core.state.outputs.forgotten_at
         elif isinstance(message, Forward):
             self._receive_forward(received.sender, message)
         elif isinstance(message, ReadIndex):

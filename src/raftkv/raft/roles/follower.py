@@ -7,6 +7,8 @@ Append, log matches   take entries, promise AppendReply       acknowledged means
 Append, no match      AppendRejected with a hint              one round trip per term, not entry
 Append below commit   AppendReply(commit)                     all of it is known to match
 Heartbeat, Commit     commit what we surely share             entries may be in flight behind it
+the same, beyond the  a voter stops                           its disk forgot what it acknowledged
+log's end
 Snapshot, old         AppendReply(commit)                     nothing to install
 Snapshot, in log      commit up to it                         the log is there, only the mark is not
 Snapshot, unknown     ask the driver to install               no apply until it is done
@@ -121,10 +123,15 @@ class Follower:
         state.outputs.promise(sender, AppendReply(term, Index(match)))
 
     def _follow_commit(self, commit: Index) -> None:
-        """The leader never names more than it knows to match here, so the entries are ours."""
-        log = self._state.log
-        if commit > log.commit and not self._state.is_installing:
-            log.commit = min(commit, log.last)
+        """The leader never names more than was acknowledged here, so the entries are ours."""
+        state = self._state
+        log = state.log
+        if commit <= log.commit or state.is_installing:
+            return
+        if commit <= log.last:
+            log.commit = commit
+        elif state.is_voter:  # a learner has promised nothing: its leader sends it all again
+            state.outputs.forgotten_at = commit
 
     def _receive_snapshot(self, sender: MemberId, message: Snapshot) -> None:
         state = self._state

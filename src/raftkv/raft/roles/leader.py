@@ -190,7 +190,7 @@ class Leader:
             progress = self.progress.get(sender)
             if progress is not None:
                 progress.is_active = True
-                self._receive_append_rejected(progress, message)
+                self._receive_append_rejected(sender, progress, message)
         elif isinstance(message, ReadIndex):
             self.request_read(ReadRequest(sender, message.context))
         return None
@@ -220,7 +220,11 @@ class Leader:
             if sender == self.transferee and match == self._state.log.last:
                 self._state.outputs.send(sender, TimeoutNow(Term(self._state.term)))
 
-    def _receive_append_rejected(self, progress: Progress, message: AppendRejected) -> None:
+    def _receive_append_rejected(
+        self, sender: MemberId, progress: Progress, message: AppendRejected
+    ) -> None:
+        if message.prev_index <= progress.match and sender in self._state.learners:
+            progress.forget_match(message.prev_index)  # a join may begin again with an empty disk
         hint_index: int = message.hint_index
         if message.hint_term:
             hint_index, _ = self._state.log.find_conflict(hint_index, message.hint_term)

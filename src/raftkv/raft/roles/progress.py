@@ -141,6 +141,12 @@ class Progress:
         self.is_probe_sent = False
         return True
 
+    def forget_match(self, rejected: Index) -> None:
+        """It may have lost what it acknowledged: as if that entry had just been probed."""
+        self.match = self.sent_commit = 0
+        self.become_probe()
+        self.next = rejected + 1
+
     def reject(self, rejected: Index, hint: Index) -> bool:
         """Take a rejection of the entry before ``next``; False when it is an old one."""
         if self.state is ProgressState.REPLICATE:
