@@ -200,3 +200,27 @@ def test_a_learner_that_begins_again_catches_up(seed: int) -> None:
     for _ in range(3):
         story.run_round()
     assert cluster.members[9].machine.commands == cluster.members[1].machine.commands
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_member_whose_starts_are_counted_too_low_writes_again(seed: int) -> None:
+    story = Story(seed, (3,))
+    cluster, chance, members = story.cluster, story.chance, {1, 2, 3}
+    story.write(members, "shared")
+    cluster.run("crash 1")
+    older = copy.deepcopy(cluster.members[1])
+    cluster.run("restart 1\ncrash 1\nrestart 1")
+    story.find_leader(members)
+    cluster.run("propose 1 former")
+    for _ in range(chance.randint(1, 5)):
+        story.write(members, "more")
+    cluster.run("crash 1\ncrash 2\ncrash 3\nrestart 2\nrestart 3")  # no leader remembers
+    story.find_leader({2, 3})
+    cluster.members[1] = older
+    for life in range(2):
+        older.incarnation = 1  # and its clock is behind
+        cluster.run("crash 1\nrestart 1")
+        for _ in range(5):
+            story.find_leader(members)
+        assert f"1 answers life{life}" in cluster.run(f"propose 1 life{life}\nstabilize")
+        story.run_round()

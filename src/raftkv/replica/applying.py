@@ -23,11 +23,11 @@ class Applier:
 
     __slots__ = (
         "_core",
-        "_incarnation",
         "_machine",
         "_proposals",
         "_sessions",
         "divergence",
+        "incarnation",
         "is_removed",
         "membership",
         "term",
@@ -45,7 +45,8 @@ class Applier:
         self._core = core
         self._machine = machine
         self._proposals = proposals
-        self._incarnation = incarnation
+        self.incarnation = incarnation
+        """What this member's batches carry."""
         self._sessions = Sessions()
         self.membership = MembershipTable(understood=level)
         self.term = term
@@ -84,13 +85,24 @@ class Applier:
         machine = self._machine
         self.divergence.note(index, machine.chain_origin, machine.chain)
 
+    def _is_of_this_life(self, incarnation: int) -> bool:
+        """Look at a number that this member has used; go on above one that it does not remember.
+
+        An older copy of its disk lacks later starts, and its clock may be behind them. Each of its
+        batches would be skipped.
+        """
+        if incarnation > self.incarnation:
+            self.incarnation = incarnation + 1
+            self._proposals.settle_through(self._proposals.sequence)
+        return incarnation == self.incarnation
+
     def _apply_batch(self, entry: Entry, data: bytes, effects: Effects) -> None:
         origin, incarnation, sequence, count = decode_header(data)
         if origin not in self.membership.view.members or not self._sessions.accept(
             origin, incarnation, sequence
         ):
             return
-        if incarnation == self._incarnation and origin == self._core.state.member_id:
+        if origin == self._core.state.member_id and self._is_of_this_life(incarnation):
             batch = self._proposals.take(sequence, data)
             if batch is not None:
                 results = self._machine.apply(entry.index, entry.term, batch.commands, True)
@@ -107,7 +119,7 @@ class Applier:
             return
         change = decode_change(decode_commands(entry.data, count)[0])
         refusal = self._change(change)
-        if incarnation == self._incarnation and origin == self._core.state.member_id:
+        if origin == self._core.state.member_id and self._is_of_this_life(incarnation):
             batch = self._proposals.take(sequence, entry.data)
             if batch is not None and batch.waiters and refusal is not None:
                 effects.rejected.append(
@@ -144,17 +156,20 @@ class Applier:
     def load_state(self, data: bytes, effects: Effects) -> None:
         """Start from what the backend holds; empty for a member that never applied anything."""
         if data:
-            decode_state(data, self.membership, self._sessions)
+            self._take_state(data)
             self._follow_membership(effects)
 
     def install_state(self, index: Index, term: Term, data: bytes, effects: Effects) -> None:
         """The backend was replaced; own batches up to it are applied, their results are gone."""
         self.term = term
-        decode_state(data, self.membership, self._sessions)
-        incarnation, sequence = self._sessions.rows.get(self._core.state.member_id, (0, 0))
-        if incarnation == self._incarnation:
-            self._proposals.settle_through(sequence)
+        self._take_state(data)
         self._proposals.settle_term(term)
         self._note_chain(index)
         effects.applied = index
         self._follow_membership(effects)
+
+    def _take_state(self, data: bytes) -> None:
+        decode_state(data, self.membership, self._sessions)
+        incarnation, sequence = self._sessions.rows.get(self._core.state.member_id, (0, 0))
+        if self._is_of_this_life(incarnation):
+            self._proposals.settle_through(sequence)

@@ -96,7 +96,6 @@ class Replica(ReplicaViews):
         "_ask_level_at",
         "_effects",
         "_handlers",
-        "_incarnation",
         "_is_tick",
         "_leadership",
         "_leases",
@@ -127,7 +126,6 @@ class Replica(ReplicaViews):
         """
         self.member_id = boot.member_id
         self._settings = settings
-        self._incarnation = boot.incarnation
         self._effects = Effects()
         self._proposals = Proposals(self._lose)
         self._reads = Reads(boot.incarnation)
@@ -395,7 +393,7 @@ class Replica(ReplicaViews):
             self._reject(waiters, Rejection.OVERLOADED)
             return
         sequence = self._proposals.begin()
-        data = encode_batch(self.member_id, self._incarnation, sequence, commands)
+        data = encode_batch(self.member_id, self._applier.incarnation, sequence, commands)
         if len(data) > ENTRY_BYTES_MAX:
             self._reject(waiters, Rejection.TOO_LARGE)
             return
@@ -421,7 +419,7 @@ class Replica(ReplicaViews):
             self._core.state.outputs.send(sender, answer)
 
     def _receive_refusal(self, message: ForwardRefused) -> None:
-        if message.incarnation != self._incarnation:
+        if message.incarnation != self._applier.incarnation:
             return
         batch = self._proposals.remove(message.sequence)
         if batch is not None:
