@@ -139,6 +139,7 @@ def test_who_alone_has_what_a_majority_forgot_stops(seed: int) -> None:
     leader = story.find_leader({2, 3})
     told = cluster.run(f"restart 1\ntick {leader}\nstabilize")
     if cluster.members[leader].wanted:
+        assert "finishes" not in cluster.run("read 1 early\nstabilize")
         told = cluster.run(f"snapshot {leader}>1\nstabilize")
     assert "1 stops" in told
 

@@ -192,7 +192,10 @@ class Leader:
                 progress.is_active = True
                 self._receive_append_rejected(sender, progress, message)
         elif isinstance(message, ReadIndex):
-            self.request_read(ReadRequest(sender, message.context))
+            progress = self.progress.get(sender)
+            # Who needs the state asks again. If it is past the index already, that is another history's.
+            if progress is None or progress.state is not ProgressState.SNAPSHOT:
+                self.request_read(ReadRequest(sender, message.context))
         return None
 
     def _receive_append_reply(
