@@ -33,7 +33,7 @@ QUICK_MUTANTS = {
     "duplicates-applied": (1, 30),
     "failed-sync-retried": (15, 60),
     "learner-counted-as-voter": (4, 30),
-    "new-voter-dropped-while-it-fetches": (11, 100),
+    "new-voter-dropped-while-it-fetches": (238, 300),
     "read-before-own-commit": (3, 30),
     "sessions-not-in-snapshot": (3, 40),
     "snapshot-forgets-configuration": (3, 20),
