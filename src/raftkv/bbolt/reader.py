@@ -112,14 +112,17 @@ class Database:
 
     def _find_meta(self) -> _Meta:
         """The valid meta with the higher transaction id; the second's place depends on the first,
-        so all page sizes are tried when that one is damaged.
+        so the page sizes are tried in turn when that one is damaged.
+
+        Behind the second one lie clients' values, which may look like anything.
         """
         found = [meta for meta in (self._read_meta(0),) if meta is not None]
-        size = PAGE_BYTES_MIN
-        while size <= PAGE_BYTES_MAX:
+        size, last = (found[0].page_bytes,) * 2 if found else (PAGE_BYTES_MIN, PAGE_BYTES_MAX)
+        while size <= last:
             meta = self._read_meta(size)
             if meta is not None and meta.page_bytes == size:
                 found.append(meta)
+                break
             size *= 2
         if not found:
             raise self._damaged("no valid meta page: not a bbolt database, or a damaged one")

@@ -9,7 +9,17 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftkv.bbolt.errors import DamagedDatabaseError
-from raftkv.bbolt.layout import BRANCH, PAGE, PAGE_BYTES
+from raftkv.bbolt.layout import (
+    BRANCH,
+    CHECKSUM,
+    MAGIC,
+    META,
+    META_BODY,
+    PAGE,
+    PAGE_BYTES,
+    VERSION,
+    checksum,
+)
 from raftkv.bbolt.reader import Database, is_database
 from raftkv.bbolt.writer import write_database
 
@@ -87,6 +97,19 @@ def test_a_torn_first_meta_is_survived(tmp_path: Path) -> None:
     data[20:60] = bytes(40)
     path.write_bytes(data)
     assert read(path) == {b"key": many_rows(100)}
+
+
+@pytest.mark.parametrize("is_first_torn", [False, True])
+def test_a_value_that_looks_like_a_meta_is_a_value(tmp_path: Path, is_first_torn: bool) -> None:
+    path, page_bytes = tmp_path / "db", 1 << 16
+    body = META_BODY.pack(MAGIC, VERSION, page_bytes, 0, 2, 0, 0, 3, 99)
+    write(path, {b"key": {b"k": b"v" * page_bytes}})
+    before = bytes(page_bytes - path.read_bytes().index(b"vvvv"))
+    value = before + PAGE.pack(1, META, 0, 0) + body + CHECKSUM.pack(checksum(body))
+    write(path, {b"key": {b"k": value}})
+    if is_first_torn:
+        path.write_bytes(bytes(60) + path.read_bytes()[60:])
+    assert read(path) == {b"key": {b"k": value}}
 
 
 @pytest.mark.parametrize(
