@@ -223,6 +223,16 @@ def decode_chained(data: bytes, offset: int, chain: int) -> RawRecord | None:
     return record
 
 
+def find_entry_end(data: bytes, offset: int, chain: int) -> int:
+    """Where the entry at ``offset`` ends, if all of it but its data is sound; else ``offset``."""
+    data_start = offset + PREFIX_BYTES + _ENTRY.size
+    if data_start > len(data):
+        return offset
+    crc, length, previous, _, _ = _PREFIX.unpack_from(data, offset)
+    is_sound = previous == chain and _crc32(data[offset + 4 : data_start]) == crc
+    return offset + PREFIX_BYTES + length if is_sound else offset
+
+
 def decode_entry(body: bytes) -> Entry:
     """Return the entry in the body of an ENTRY record."""
     term, index, kind, checksum = _ENTRY.unpack_from(body)

@@ -24,6 +24,7 @@ from raftkv.log.record import (
     decode_chained,
     decode_head,
     decode_record,
+    find_entry_end,
 )
 
 _SUFFIX = ".wal"
@@ -116,7 +117,8 @@ def read_segment(path: Path, *, is_last: bool) -> SegmentContents:
         try:
             record = decode_chained(data, offset, chain)
         except RecordError as error:
-            _refuse_damage(path, data, offset, str(error), is_last=is_last)
+            behind = find_entry_end(data, offset, chain)
+            _refuse_damage(path, data, offset, str(error), is_last=is_last, behind=behind)
             torn_bytes = len(data.rstrip(b"\0")) - offset
             break
         if record is None:
@@ -184,12 +186,18 @@ def _check_rest_is_empty(path: Path, data: bytes, offset: int, *, is_last: bool)
     return rest_bytes
 
 
-def _refuse_damage(path: Path, data: bytes, offset: int, reason: str, *, is_last: bool) -> None:
-    """Raise when the bytes at ``offset`` had been synced."""
+def _refuse_damage(
+    path: Path, data: bytes, offset: int, reason: str, *, is_last: bool, behind: int = 0
+) -> None:
+    """Raise when the bytes at ``offset`` had been synced.
+
+    Up to ``behind`` lie clients' values, which may look like records.
+    """
     if not is_last:
         raise Corruption(str(path), offset, reason)
     end = min(len(data.rstrip(b"\0")) + PREFIX_BYTES, len(data))
-    for candidate in range(offset + 1, min(end, offset + _SCAN_WINDOW_BYTES) - PREFIX_BYTES + 1):
+    first = max(offset + 1, behind)
+    for candidate in range(first, min(end, first + _SCAN_WINDOW_BYTES) - PREFIX_BYTES + 1):
         # Cheap tests first: a plausible kind, length and synced mark.
         if not 1 <= data[candidate + 16] & ~ENDS_WRITE <= RecordKind.ENTRY:
             continue

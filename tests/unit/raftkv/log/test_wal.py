@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftkv.log.errors import Corruption, LogInUse, NoSpaceError, StorageError
-from raftkv.log.record import PREFIX_BYTES
+from raftkv.log.record import PREFIX_BYTES, RecordWriter
 from raftkv.log.segment import segment_name
 from raftkv.log.wal import Metadata, Wal, WalContents
 from raftkv.replica.effects import Persist
@@ -232,6 +232,17 @@ def test_pages_of_one_unsynced_write_may_be_missing(tmp_path: Path) -> None:
     contents = read(tmp_path / "wal")
     assert [e.index for e in contents.entries] == [1, 2]
     assert contents.repaired_bytes == end - begin
+
+
+def test_a_torn_value_that_looks_like_a_record_is_cut_off(tmp_path: Path) -> None:
+    inner = RecordWriter(synced=1000)
+    inner.add_hard_state(HardState(), ends_write=True)
+    value = b"v" * 1000 + inner.take() + b"lost"
+    torn = Entry(Term(1), Index(2), EntryKind.COMMANDS, value)
+    make(tmp_path / "wal", persist(entry(1)), persist(torn))
+    path = tmp_path / "wal" / segment_name(1)
+    path.write_bytes(path.read_bytes().replace(b"lost", bytes(4)))
+    assert read(tmp_path / "wal").entries == [entry(1)]
 
 
 def test_writing_goes_on_after_a_repair(tmp_path: Path) -> None:
