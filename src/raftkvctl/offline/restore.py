@@ -253,7 +253,7 @@ def _write(
         prepare_index(environment, partial(Progress().tell, "{:,} of {:,} rows indexed"))
     finally:
         environment.close()
-    log_dir = target.wal_dir or unfinished / "wal"
+    log_dir = _place_log(target)
     log_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     first = Persist(
         sequence=1,
@@ -268,6 +268,14 @@ def _write(
         sync_directory(directory)
     unfinished.rename(target.data_dir / "member")
     _sync_names(target)
+
+
+def _place_log(target: Target) -> Path:
+    """Where the log is written: one within the member's directory gets its name together with that."""
+    log_dir, member = target.log_dir.resolve(), (target.data_dir / "member").resolve()
+    if log_dir.is_relative_to(member):
+        return target.data_dir / UNFINISHED / log_dir.relative_to(member)
+    return target.log_dir
 
 
 def _sync_names(target: Target) -> None:

@@ -106,6 +106,14 @@ def write_snapshot(path: Path, value: bytes, lease_s: int = 60) -> Path:
     return path
 
 
+@pytest.mark.parametrize("place", ["member/wal", "member/log", "wal"])
+def test_a_log_may_be_named_within_the_data_directory(tmp_path: Path, place: str) -> None:
+    data_dir = tmp_path / "data"
+    target = restore.Target("default", data_dir, data_dir / place, f"default={URL}", "token", URL)
+    restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)
+    assert has_member(check(read([f"--data-dir={data_dir}", f"--wal-dir={target.log_dir}"], {})))
+
+
 @pytest.mark.parametrize("is_log_elsewhere", [False, True])
 def test_no_new_log_is_begun_for_restored_rows(tmp_path: Path, is_log_elsewhere: bool) -> None:
     """It would begin with the first entry: who joins would be sent that, and none of the rows."""
