@@ -9,11 +9,12 @@ from __future__ import annotations
 import errno
 import itertools
 import os
+import re
 from pathlib import Path
 
 from etcdwire.data_classes import frozen
 from raftkv.disk_answers import says_full, sync
-from raftkv.log.errors import Corruption
+from raftkv.log.errors import Corruption, StorageError
 from raftkv.log.record import (
     ENDS_WRITE,
     PREFIX_BYTES,
@@ -28,6 +29,7 @@ from raftkv.log.record import (
 )
 
 _SUFFIX = ".wal"
+_NUMBER = re.compile("[0-9a-f]{16}")
 _TEMPORARY = "next.tmp"
 _SCAN_WINDOW_BYTES = 64 << 20
 _WIPE_BYTES = 1 << 20
@@ -54,8 +56,15 @@ def list_segments(directory: Path) -> list[Path]:
 
     Raises:
         Corruption: one in the middle is missing.
+        StorageError: the directory has another program's log.
     """
     paths = sorted(path for path in directory.iterdir() if path.suffix == _SUFFIX)
+    for path in paths:
+        if not _NUMBER.fullmatch(path.stem):
+            raise StorageError(
+                f"{path} is no log of raftkvd, perhaps one of etcd: move it away, or give another "
+                "--wal-dir; nothing was changed"
+            )
     for earlier, later in itertools.pairwise(paths):
         if int(later.stem, 16) != int(earlier.stem, 16) + 1:
             raise Corruption(str(directory), 0, f"segment missing after {earlier.name}")

@@ -77,13 +77,30 @@ def test_missing_certificate(tmp_path: Path, missing: str) -> None:
     assert not (tmp_path / "d").exists()
 
 
-def test_directory_of_etcd_is_not_touched(tmp_path: Path) -> None:
+def write_log_of_etcd(directory: Path, count: int) -> None:
+    directory.mkdir(parents=True)
+    for number in range(count):
+        (directory / f"{number:016x}-{number * 9:016x}.wal").write_bytes(b"etcd")
+
+
+@pytest.mark.parametrize(("count", "wal_dir"), [(1, "other"), (2, "d/member/wal")])
+def test_directory_of_etcd_is_not_touched(tmp_path: Path, count: int, wal_dir: str) -> None:
     database = tmp_path / "d" / "member" / "snap" / "db"
     database.parent.mkdir(parents=True)
     database.write_bytes(b"bolt")
-    done = run(tmp_path, *flags("a", tmp_path / "d", free_ports(2)))
+    write_log_of_etcd(tmp_path / "d" / "member" / "wal", count)
+    before = set((tmp_path / "d").rglob("*"))
+    arguments = flags("a", tmp_path / "d", free_ports(2))
+    done = run(tmp_path, *arguments, f"--wal-dir={tmp_path / wal_dir}")
     assert "was written by etcd" in one_line(done)
-    assert sorted(p.name for p in (tmp_path / "d").rglob("*")) == ["db", "member", "snap"]
+    assert set((tmp_path / "d").rglob("*")) == before
+
+
+def test_log_of_etcd_is_named(tmp_path: Path) -> None:
+    write_log_of_etcd(tmp_path / "wal", 2)
+    arguments = flags("a", tmp_path / "d", free_ports(2))
+    done = run(tmp_path, *arguments, f"--wal-dir={tmp_path / 'wal'}")
+    assert "is no log of raftkvd" in one_line(done)
 
 
 def test_directory_of_another_member(tmp_path: Path) -> None:

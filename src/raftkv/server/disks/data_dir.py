@@ -149,7 +149,7 @@ def move_restored_log(config: Config) -> None:
     """
     member, wal = paths(config)
     usual = member / "wal"
-    if (member / _INCARNATION).exists() or not usual.is_dir():
+    if (member / _INCARNATION).exists() or not (usual.is_dir() and (member / "store").is_dir()):
         return
     segments = list_segments(usual)
     if len(segments) == 1:  # more are a copy of a member: they could not arrive at once
