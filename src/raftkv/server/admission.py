@@ -66,7 +66,7 @@ def check_not_seen(config: Config, context: ssl.SSLContext | None) -> None:
                 f"member {mine.member_id:x} was removed from its cluster, says {asked.url}: "
                 "add it again and start it with --initial-cluster-state existing",
             )
-        refuse_if_seen(known, asked.url)
+        refuse_if_seen(known, asked.url, asked.answer)
 
 
 def check_not_called(config: Config, bound: Sequence[Bound], tls: ssl.SSLContext | None) -> None:

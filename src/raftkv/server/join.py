@@ -63,7 +63,7 @@ def ask_members(
                 found.append((url, answer, mine[0]))
         if found:
             url, answer, me = found[0]
-            refuse_if_seen(me, url)
+            refuse_if_seen(me, url, answer)
             return answer.cluster_id, me.member_id, answer.members
         if attempt == 0:
             _LOG.info("cannot join yet: %s", problem)
@@ -71,13 +71,13 @@ def ask_members(
     raise ConfigError(f"cannot join the cluster: {problem}")
 
 
-def refuse_if_seen(known: Member, url: str) -> None:
-    """Refuse an empty disk for a member that has published its client URLs.
+def refuse_if_seen(known: Member, url: str, answer: Answer) -> None:
+    """Refuse an empty disk for a member that has published its client URLs, or acknowledged as a voter.
 
     Raises:
         ConfigError: it did.
     """
-    if known.client_urls:
+    if known.client_urls or (answer.match_indexes.get(known.member_id) and not known.is_learner):
         raise ConfigError(
             f"member {known.member_id:x} has already been bootstrapped, says {url}, but its disk "
             f"is empty here: what it promised is lost. Mount its disk, or {REMEDY}",

@@ -68,3 +68,9 @@ def test_an_emptied_disk_is_refused_although_a_peer_missed_its_first_start() -> 
 
 def test_any_peer_will_do_while_no_leader_answers() -> None:
     assert join([], [NEW]) == 2
+
+
+def test_only_a_learner_may_begin_again_once_it_has_acknowledged_entries() -> None:
+    assert join([{**NEW, "matchIndex": 5, "isLearner": True}]) == 2
+    with pytest.raises(ConfigError, match="already been bootstrapped"):
+        join([{**NEW, "matchIndex": 5}])
