@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.status import format_age
 from etcd_charm.reconcile.relations.backups import AGAIN_S, LATE_S
 from etcd_charm.workload.backups import schedule, snapshots
@@ -199,3 +200,12 @@ def test_scheduled_snapshots_are_listed_with_the_others(tmp_path):
         file.parent.mkdir(exist_ok=True)
         file.touch()
     assert [entry.path for entry in snapshots.list_with_scheduled(tmp_path)] == files[2::-1]
+
+
+def test_what_is_no_folder_is_not_listed_as_an_empty_one(tmp_path):
+    file = tmp_path / "etcd-snapshot-1.tar.gz"
+    file.touch()
+    with pytest.raises(NeedsOperator, match="is a file, not a folder"):
+        snapshots.list_with_scheduled(file)
+    with pytest.raises(NeedsOperator, match="there is no folder"):
+        snapshots.list_with_scheduled(tmp_path / "not-mounted")

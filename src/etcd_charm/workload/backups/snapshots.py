@@ -252,7 +252,12 @@ def list_snapshots(target: Path) -> tuple[SnapshotEntry, ...]:
 
 
 def list_with_scheduled(target: Path) -> tuple[SnapshotEntry, ...]:
-    """Return the snapshots in a folder and the scheduled ones below it, the newest first."""
+    """Return the snapshots in a folder and the scheduled ones below it, the newest first.
+
+    Raises:
+        NeedsOperator: it is no folder. An empty list would say that the snapshots are gone.
+    """
+    demand_folder(target)
     found = (*list_snapshots(target), *list_snapshots(target / SCHEDULED))
     return tuple(sorted(found, key=lambda entry: entry.path.name, reverse=True))
 
