@@ -325,7 +325,8 @@ def test_a_rotation_says_how_far_it_is_and_when_it_ended():
         healthy(3), rotation=rotation, wanted="", rotation_shown="r1 trust"
     )
     text = (
-        "3 members, tolerates 1 failure, rotating the peer authority: phase 1 of 2, 1 of 3 units"
+        "3 members, tolerates 1 failure, rotating the peer authority: phase 1 of 2, 1 of 3 units, "
+        "waiting for etcd/1, etcd/2"
     )
     assert describe_app(known, decide(known)).message == text
     ended = dataclasses.replace(known, rotation=None, rotated=Rotated("peer", 1000), now_s=1300)

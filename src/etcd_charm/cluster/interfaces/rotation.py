@@ -12,7 +12,7 @@ certificates: clients that know the old one only need nothing until it ends.
 """
 
 from etcd_charm.cluster.ages import format_age, has_passed
-from etcd_charm.cluster.facts import Facts, Rotation, UnitName
+from etcd_charm.cluster.facts import Facts, Rotation, UnitName, number_of
 from etcd_charm.cluster.steps import AppWrites, Waiting, WokenBy
 
 PHASES = ("trust", "leaves")
@@ -48,11 +48,13 @@ def describe_progress(facts: Facts) -> str:
     """Return how far a rotation is, or for a day that it has ended; empty if there is no news."""
     rotation, rotated = facts.rotation, facts.rotated
     if rotation is not None:
-        count = len(_list_followers(facts, rotation) & facts.units_alive)
-        return (
+        awaited = sorted(facts.units_alive - _list_followers(facts, rotation), key=number_of)
+        total = len(facts.units_alive)
+        text = (
             f"rotating the {rotation.plane} authority: phase {PHASES.index(rotation.phase) + 1} of "
-            f"{len(PHASES)}, {count} of {len(facts.units_alive)} units"
+            f"{len(PHASES)}, {total - len(awaited)} of {total} units"
         )
+        return f"{text}, waiting for {', '.join(awaited)}" if awaited else text
     if rotated is None or has_passed(NEWS_S, rotated.ended_s, facts.now_s):
         return ""
     return f"{rotated.plane} authority replaced {format_age(facts.now_s - rotated.ended_s)} ago"
