@@ -284,6 +284,8 @@ class EngineFacts:
     disk: Disk = Disk()
     expires_in_days: int | None = None
     """When the first certificate that this unit shows ends."""
+    has_related_certificate: bool = False
+    """Whether a related authority signed the server certificate that is in use."""
     data: DataState = DataState.NEW
     started_with: str = ""
     """Fingerprint of the configuration that the running engine was started with."""
@@ -467,7 +469,7 @@ class ModelFacts:
     trust_awaited: tuple[UnitName, ...]
     """Units that must trust a new related authority before this one serves with its certificate."""
     authority_problem: str
-    """Why the related authority's certificate is not used."""
+    """Why the related authority's answer is not used, or that there is none yet."""
     snapshot_key_problem: str
     """Why the option snapshot-key is of no use. Empty but for the leader."""
     round_trip_ms: int

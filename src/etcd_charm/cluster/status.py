@@ -286,7 +286,8 @@ def list_notes(facts: Facts) -> tuple[str, ...]:
     if days is not None and days < facts.settings.warning_days:
         notes.append("a certificate has expired" if days < 0 else f"certificate ends in {days} d")
     if facts.authority_problem:
-        notes.append(f"no certificate of the related authority: {facts.authority_problem}")
+        what = "new certificate" if facts.engine.has_related_certificate else "certificate"
+        notes.append(f"no {what} of the related authority: {facts.authority_problem}")
     if facts.trust_awaited:
         notes.append(f"new authority not trusted yet by {', '.join(facts.trust_awaited)}")
     if facts.view is not None and facts.view.standby is not None:

@@ -450,7 +450,8 @@ def _read_answer(
         if answer is not None and not is_pair(answer.certificate, answer.key):
             return None, "its key is another certificate's"
     if answer is None:
-        return None, f"it refused: {refusal}" if refusal else ""
+        silence = "it has not answered yet" if relation is not None else ""
+        return None, f"it refused: {refusal}" if refusal else silence
     answer = replace(answer, ca=keep_certificates(answer.ca))
     flaw = find_flaw(answer.certificate, answer.ca, address)
     flaw = flaw or openssl.find_refusal(answer.certificate, answer.ca)

@@ -275,6 +275,7 @@ class LocalWorkload(Workload):
                 sync_p99_ms=self._measure_syncs(memory) if is_running else 0,
             ),
             expires_in_days=self._keys.read_days_left(dt.datetime.now(dt.timezone.utc)),
+            has_related_certificate=bool(self._keys.read_related_authority()),
             data=self._data.read_state(token, storage),
             started_with=memory.started_with,
             first_urls=memory.first_start.urls if memory.first_start else frozenset(),

@@ -171,7 +171,7 @@ class KeyFiles:
     def _write_server(self, wanted: Wanted, now: dt.datetime) -> str:
         related = wanted.related_server
         key = self._choose_key(related) if related is not None else ""
-        present = self._read_related_authority()
+        present = self.read_related_authority()
         if related is not None and is_pair(related.certificate, key):
             authority = join_authorities(related.ca)
             is_trusted = authority == present or wanted.trusts_related
@@ -193,7 +193,8 @@ class KeyFiles:
         host.write_file(self._paths.server_authority, "", mode=0o600)
         return ""
 
-    def _read_related_authority(self) -> str:
+    def read_related_authority(self) -> str:
+        """Return the related authority of the server certificate; empty for the charm's own."""
         return read_text(self._paths.server_authority)
 
     def _is_showable(self, wanted: Wanted, now: dt.datetime) -> bool:
@@ -201,7 +202,7 @@ class KeyFiles:
         present = _read_pair(self._paths.tls / "server.crt", self._paths.tls / "server.key")
         if present is None or not is_pair(present.certificate, present.key):
             return False
-        related = self._read_related_authority()
+        related = self.read_related_authority()
         if related and find_flaw(present.certificate, related, wanted.addresses.client):
             return False
         authority = related or wanted.authorities.server.certificate
@@ -259,7 +260,7 @@ class KeyFiles:
         files = (*self._paths.tls.glob("*.crt"), self._paths.admin / "root.crt")
         texts = {path.name: path.read_text() for path in files if path.is_file()}
         server = texts.get("server.crt", "")
-        if server and self._read_related_authority() and not is_aging(server, now):
+        if server and self.read_related_authority() and not is_aging(server, now):
             # Its authority may sign for hours only: as long as it is renewed there is no news.
             del texts["server.crt"]
         ends = [read_end(text) for text in texts.values()]

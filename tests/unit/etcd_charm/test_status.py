@@ -319,6 +319,16 @@ def test_a_rebuild_that_failed_names_what_is_left():
     assert message.endswith("run restore")
 
 
+def test_a_related_certificate_that_serves_on_is_not_said_to_be_missing(paths, monkeypatch):
+    monkeypatch.setattr(host, "read_properties", lambda *_: {})
+    paths.server_authority.parent.mkdir(parents=True, exist_ok=True)
+    for authority, words in (("", "no certificate"), ("theirs", "no new certificate")):
+        paths.server_authority.write_text(authority)
+        engine = LocalWorkload(paths).inspect("", None)
+        known = facts(engine=engine, authority_problem="it refused: why")
+        assert f"{words} of the related authority: it refused: why" in list_notes(known)
+
+
 def test_a_rotation_says_how_far_it_is_and_when_it_ended():
     rotation = Rotation("r1", "peer", "trust")
     known = dataclasses.replace(

@@ -182,3 +182,10 @@ def test_a_certificate_with_odd_extensions_is_not_used(bench, extensions, words)
     b, state = answer(bench, remote_units_data={0: bag})
     assert b.engine.prepared[-1].related_server is None
     assert words in state.unit_status.message
+
+
+def test_an_authority_that_does_not_answer_is_named(bench):
+    _, state = answer(bench)
+    words = "no certificate of the related authority: it has not answered yet"
+    assert state.unit_status.name == "active"
+    assert state.unit_status.message.endswith(words)
