@@ -216,7 +216,8 @@ def _add_watch(facts: Facts, plan: Plan) -> Plan:
     is_timed = plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER
     if is_timed or plan.blocked or facts.view is None:
         return plan
-    if has_leavers(facts, facts.view) or waits_for_leaver(facts):
+    is_distrusted = not facts.units_alive.issuperset(facts.trust_awaited)
+    if has_leavers(facts, facts.view) or waits_for_leaver(facts) or is_distrusted:
         reason = plan.waiting.reason if plan.waiting else "a member is leaving"
         return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
     if list_moves(facts) - facts.reached or is_unreached(facts):

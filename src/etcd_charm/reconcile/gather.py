@@ -223,7 +223,10 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     issued, revoked = credentials.read_issued(charm, relation, revoking)
     ca = related.ca if related else _read_related_ca(charm)
     units = goal_state.read_units()
-    peers = _read_peers(relation, units)
+    peers, leavers = (
+        _read_peers(relation, units),
+        _read_leavers(charm, relation, units, goal_state),
+    )
     return JujuFacts(
         unit=UnitName(charm.unit.name),
         is_leader=charm.unit.is_leader(),
@@ -264,13 +267,13 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         cluster_id=bag.get(bags.CLUSTER_ID, "") if bag else "",
         leader_shown=bag.get(bags.LEADER, "") if bag else "",
         peers=peers,
-        leavers=_read_leavers(charm, relation, units, goal_state),
+        leavers=leavers,
         authorities=credentials.load_authorities(charm.model, bag) if bag else None,
         is_authority_related=charm.model.get_relation(CERTIFICATES) is not None,
         related_server=related,
         related_ca=ca,
-        server_authorities=_join_authorities(own, ca, peers),
-        trust_awaited=_list_distrusting(ca, peers, units),
+        server_authorities=_join_authorities(own, ca, (*peers, *leavers)),
+        trust_awaited=_list_distrusting(ca, (*peers, *leavers)),
         authority_problem=flaw,
         snapshot_key_problem=find_key_problem(charm) if charm.unit.is_leader() else "",
         followed=chosen.followed,
@@ -383,18 +386,15 @@ def _read_leavers(
     )
 
 
-def _list_distrusting(
-    authority: str, peers: tuple[PeerUnit, ...], units: Mapping[UnitName, str]
-) -> tuple[UnitName, ...]:
-    """Return the units of members that stay and do not trust the related authority yet."""
+def _list_distrusting(authority: str, peers: tuple[PeerUnit, ...]) -> tuple[UnitName, ...]:
+    """Return the units of members that do not trust the related authority yet.
+
+    One that leaves never will, and could not have its member removed by servers that it cannot verify.
+    """
     blocks = tls.split_pem(authority)
     if not blocks:
         return ()
-    trusts = (
-        (peer.unit, peer.server_trust)
-        for peer in peers
-        if peer.member_id and units.get(peer.unit, DYING) != DYING
-    )
+    trusts = ((peer.unit, peer.server_trust) for peer in peers if peer.member_id)
     return tls.list_distrusting(read_fingerprint(blocks[0]), trusts)
 
 

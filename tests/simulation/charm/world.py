@@ -297,6 +297,8 @@ class World(Machines):
             or app.rotation is not None
         ) and self.leader != unit.name:
             return False
+        if app.rotation is not None:
+            self._check_leavers_follow(opened)
         self._write_app(plan)
         self._write_bag(unit, opened, plan, done)
         unit.absences = plan.absent_since_s
@@ -305,6 +307,15 @@ class World(Machines):
         if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
             unit.wake_at_s = self.now_s + max(1, plan.waiting.after_s)
         return True
+
+    def _check_leavers_follow(self, opened: OpenHook) -> None:
+        """A member that leaves writes no more files, so no phase may end without it."""
+        order, facts = opened.app.rotation, opened.facts
+        assert order is not None
+        for peer in (*facts.peers, *facts.leavers):
+            if peer.member_id and peer.unit in facts.units_known:
+                step = f"{order.rotation_id} {order.phase}"
+                assert peer.rotation_step == step, f"{peer.unit} is left with former authorities"
 
     def _write_app(self, plan: Plan) -> None:
         before = replace(self.app)

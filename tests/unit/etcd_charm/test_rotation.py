@@ -89,6 +89,45 @@ def test_the_leader_goes_on_when_all_units_follow(phase, shown, outcome):
     assert decide_rotation(known).rotation == outcome
 
 
+@pytest.mark.parametrize("place", ["peers", "leavers"])
+def test_a_rotation_waits_until_a_member_that_leaves_is_gone(place):
+    """It writes no more files: without its former authorities it could not have itself removed."""
+    leaver = PeerUnit(UnitName("etcd/1"), member_id=MemberId(101))
+    gone = facts(
+        rotation=TRUST, wanted="new", engine=running(), is_leader=True, view=view(member(0))
+    )
+    assert decide_rotation(gone).rotation is not None
+    known = dataclasses.replace(gone, units_known=gone.units_known | {leaver.unit})
+    assert decide_rotation(known).rotation is not None, "it never was a member"
+    known = dataclasses.replace(known, **{place: (leaver,)})
+    assert decide_rotation(known).rotation is None
+    assert describe_progress(known).endswith("1 of 2 units, waiting for etcd/1")
+    assert decide(known).waiting.woken_by is WokenBy.TIMER
+
+
+@pytest.mark.parametrize("place", ["peers", "leavers"])
+def test_a_related_authority_waits_until_a_member_that_leaves_is_gone(bench, place):
+    old, new = (make_authority(name, credentials.now()) for name in ("o", "n"))
+    b = bench()
+    state = b.found()
+    b.goal_state.units["etcd/1"] = "dying"
+    shown = {"member-id": "2", "server-authorities": old.certificate}
+    b.goal_state.leavers = {"etcd/1": shown}
+    (peer,) = state.relations
+    peer = dataclasses.replace(peer, peers_data={1: shown} if place == "peers" else {})
+    related = testing.Relation("certificates", remote_units_data={0: {"ca": new.certificate}})
+    state = dataclasses.replace(state, relations={peer, related})
+    b.engine.wakes.clear()
+    state = b.run(b.context.on.update_status(), state)
+    assert not b.engine.prepared[-1].trusts_related
+    assert old.certificate in b.engine.prepared[-1].server_bundle, "the leaver serves with it"
+    assert state.unit_status.message.endswith("new authority not trusted yet by etcd/1")
+    assert b.engine.wakes, "no event says that it is gone"
+    del b.goal_state.units["etcd/1"]
+    b.run(b.context.on.update_status(), state)
+    assert b.engine.prepared[-1].trusts_related
+
+
 class FakeSecret:
     """A secret with revisions up to a number; without any it was removed as a whole."""
 
@@ -456,7 +495,7 @@ def test_a_certificate_of_hours_is_no_news_while_it_is_renewed(paths, authoritie
 
 
 def test_units_show_what_they_trust_and_wait_for_those_that_do_not(bench):
-    b = bench(units={"etcd/0": "active", "etcd/1": "active", "etcd/2": "dying"})
+    b = bench(units={"etcd/0": "active", "etcd/1": "active"})
     old, new = (make_authority(name, dt.datetime.now(dt.timezone.utc)) for name in ("o", "n"))
     state = b.found()
     key = make_key()
@@ -476,7 +515,7 @@ def test_units_show_what_they_trust_and_wait_for_those_that_do_not(bench):
     state = dataclasses.replace(state, relations={*relations, with_units, relation})
     state = b.run(b.context.on.relation_changed(relation), state)
     asked = b.engine.prepared[-1]
-    assert not asked.trusts_related, "etcd/1 stays and does not trust it; etcd/2 is on its way out"
+    assert not asked.trusts_related, "etcd/1 does not trust it; etcd/2 is gone"
     assert {old.certificate, new.certificate} <= set(split_pem(asked.server_bundle))
     shown = state.get_relation(peer.id).local_unit_data
     assert new.certificate in shown["server-authorities"]

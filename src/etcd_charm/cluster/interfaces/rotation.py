@@ -9,6 +9,9 @@
 Each unit shows the phase that its running engine follows, and the Juju leader goes on when all
 units do. The new server authority is signed by the old one too, and servers show that with their
 certificates: clients that know the old one only need nothing until it ends.
+
+A unit that leaves writes no more files, and has to talk to the others until it is gone: its machine may
+be down for days, or have the only copy of the data. So a phase that it has not shown waits for its end.
 """
 
 from etcd_charm.cluster.ages import format_age, has_passed
@@ -48,8 +51,8 @@ def describe_progress(facts: Facts) -> str:
     """Return how far a rotation is, or for a day that it has ended; empty if there is no news."""
     rotation, rotated = facts.rotation, facts.rotated
     if rotation is not None:
-        awaited = sorted(facts.units_alive - _list_followers(facts, rotation), key=number_of)
-        total = len(facts.units_alive)
+        awaited = sorted(_list_awaited(facts, rotation), key=number_of)
+        total = len(facts.units_alive.union(awaited))
         text = (
             f"rotating the {rotation.plane} authority: phase {PHASES.index(rotation.phase) + 1} of "
             f"{len(PHASES)}, {total - len(awaited)} of {total} units"
@@ -60,24 +63,25 @@ def describe_progress(facts: Facts) -> str:
     return f"{rotated.plane} authority replaced {format_age(facts.now_s - rotated.ended_s)} ago"
 
 
-def _list_followers(facts: Facts, rotation: Rotation) -> set[UnitName]:
-    """Return the units that show the present phase."""
-    shown = {peer.unit for peer in facts.peers if peer.rotation_step == _name(rotation)}
+def _list_awaited(facts: Facts, rotation: Rotation) -> frozenset[UnitName]:
+    """Return the units that do not show the present phase: all that stay, and members that leave."""
+    peers = (*facts.peers, *facts.leavers)
+    members = {peer.unit for peer in peers if peer.member_id} & facts.units_known
+    shown = {peer.unit for peer in peers if peer.rotation_step == _name(rotation)}
     # A hook that prepares no files cannot tell what they amount to.
     own = describe_step(facts) if facts.wanted else facts.rotation_shown
     if own == _name(rotation):
         shown.add(facts.unit)
-    return shown
+    return (facts.units_alive | members) - shown
 
 
 def await_phase(facts: Facts) -> Waiting:
     """Return what the leader waits for while the present phase lasts.
 
-    Members tell when they follow it. A unit that never was one may go without any event.
+    Members tell when they follow it. One that leaves, or a unit that never was one, may go without any event.
     """
-    shown = _list_followers(facts, facts.rotation) if facts.rotation else set()
-    awaited = facts.units_alive - shown - {facts.unit}
-    members = {peer.unit for peer in facts.peers if peer.member_id}
+    awaited = _list_awaited(facts, facts.rotation) - {facts.unit} if facts.rotation else set()
+    members = {peer.unit for peer in facts.peers if peer.member_id} & facts.units_alive
     who = WokenBy.PEER if awaited and awaited <= members else WokenBy.TIMER
     return Waiting("rotating an authority", who, JOINER_S if awaited else COMMIT_S)
 
@@ -87,7 +91,7 @@ def decide_rotation(facts: Facts) -> AppWrites:
     rotation = facts.rotation
     if rotation is None or not facts.is_leader:
         return AppWrites()
-    if not facts.units_alive <= _list_followers(facts, rotation):
+    if _list_awaited(facts, rotation):
         return AppWrites()
     index = PHASES.index(rotation.phase) + 1
     if index == len(PHASES):

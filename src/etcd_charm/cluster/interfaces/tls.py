@@ -13,7 +13,8 @@ A related authority that is new, or that was replaced, comes in phases, as the c
 | no unit serves with the one before | the new one | the new one |
 
 Each unit shows the authorities that it serves with or is about to, and those that it trusts. The
-charm's own server authority is in every bundle: units fall back to it when the relation goes.
+charm's own server authority is in every bundle: units fall back to it when the relation goes. A unit
+that leaves changes neither its certificate nor its bundle any more, so both count until it is gone.
 """
 
 import hashlib
