@@ -215,6 +215,40 @@ def test_restored_data_that_had_no_users_serves_nobody_without_rights(
     assert refusals == ["etcdserver: permission denied"]
 
 
+def test_restored_data_has_auth_off_where_the_options_have_none(
+    started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In plain http it would let nobody in, and a unit that leaves does not restart to change that."""
+    admin, wanted = started
+    admin.keep_access([wanted.client_url], Access(is_enabled=True, users=()))
+    paths, source = Paths(charm=ROOT, root=tmp_path), tmp_path / "snapshot.db"
+    with source.open("wb") as file:
+        admin.save_snapshot(wanted.client_url, file.write)
+    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
+    data = DataDirectory(paths, memory)
+    machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
+    options = RestoreOptions(
+        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True,
+        access=Access(is_enabled=False, users=()),
+    )  # fmt: skip
+    restoring.prepare_restore(machine, wanted, None, options)
+    stranger = issue_leaf(
+        wanted.authorities.client, "bob", (), dt.datetime.now(dt.timezone.utc), serves=False
+    )
+    (tmp_path / "bob.pem").write_text(stranger.certificate + stranger.key)
+    tls = ClientTLS(admin.tls.ca_file, *[str(tmp_path / "bob.pem")] * 2)
+    seen: list[bytes | None] = []
+
+    def look(_: restoring.Machine, url: str, __: Access | None) -> str:
+        with Client([url], tls=tls) as client:
+            seen.append(client.get(b"missing"))
+        return ""
+
+    monkeypatch.setattr(restoring, "_keep_access", look)
+    restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
+    assert seen == [None]
+
+
 def test_a_snapshot_is_tried_whatever_the_related_authority_has_signed(
     started: Started, tmp_path: Path
 ) -> None:

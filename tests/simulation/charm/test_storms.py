@@ -23,7 +23,7 @@ from tests.simulation.charm.world import World
 
 SEEDS = int(os.environ.get("STORM_SEEDS", "50"))
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
-FAILED_ONCE = (58, 268, 335, 446, 573)
+FAILED_ONCE = (58, 268, 335, 446, 488, 573)
 RATES = (0.0, 0.005, 0.02, 0.05)
 UNITS_MAX = 6
 
@@ -94,7 +94,7 @@ def test_whatever_happens_often_the_units_agree_in_the_end(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 5))
 def test_a_snapshot_with_users_is_restored_in_plain_http(seed: int) -> None:
-    """Storms seldom leave the option `tls` alone after that, and changing it is a way out."""
+    """An earlier charm left auth on, as does a restore that was prepared before the option changed."""
     world = World(seed, leader_hears_itself=seed % 2 == 0)
     world.faults = False
     world.configure(tls=False)

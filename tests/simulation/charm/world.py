@@ -109,7 +109,7 @@ class World(Machines):
         order = Restore(f"restore-{number}", unit.name, f"token-{number}", gathers)
         unit.restore, unit.restore_state = order, RestoreState.READY
         unit.snapshot, unit.replaces = frozenset(unit.cluster.writes), unit.cluster
-        unit.snapshot_has_auth = self.rng.random() < 0.5
+        unit.snapshot_has_auth = self.rng.random() < 0.5 and self.settings.has_auth
         unit.restored_from = self.app.claim.token
         self.app.restore = order
         self.app_version += 1

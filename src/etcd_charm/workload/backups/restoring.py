@@ -239,8 +239,9 @@ def prove(
     It serves TLS, whatever the option `tls` says, so that it is asked as
     `root`: with users in the data no client could ask it for its revision and hash.
 
-    With `access` the data gets these users, and auth. Otherwise data that came without users would
-    be open to every certificate, from when it serves until the Juju leader sees to that.
+    With `access` the data gets these users, and that switch of auth. Otherwise, until the Juju leader
+    sees to that, data without users would be open to every certificate, and data with users would let
+    nobody in through plain http.
     It gets the keys of `v2_tree` here as well: after the swap nothing may be left that can be refused.
 
     Raises:
@@ -309,8 +310,8 @@ def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> P
 
 
 def _keep_access(machine: Machine, url: str, access: Access | None) -> str:
-    """Make users and switch auth on, if that is wanted; return what is in the way."""
-    if access is None or not access.is_enabled:
+    """Make users, and switch auth on or off; return what is in the way."""
+    if access is None:
         return ""
     try:
         machine.admin.keep_access([url], access)
