@@ -6,7 +6,7 @@ import json
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import Access, UserSpec
+from etcd_charm.cluster.facts import Access, PeerUnit, UnitName, UserSpec
 from etcd_charm.cluster.interfaces.access import (
     UNKNOWN,
     decide_access,
@@ -83,6 +83,14 @@ def test_auth_stays_on_while_this_unit_trusts_an_application(option):
     assert not plan.steps
     assert plan.waiting.woken_by is WokenBy.TIMER
     assert decide(dataclasses.replace(known, client_trust=frozenset())).app.access == UNKNOWN
+
+
+def test_auth_stays_on_while_a_unit_that_leaves_trusts_an_application():
+    leaver = PeerUnit(UnitName("etcd/1"), client_trust=frozenset({"ab"}))
+    settings = Settings(auth_enabled=False)
+    plan = decide(facts(is_leader=True, view=OWN, settings=settings, leavers=(leaver,)))
+    assert plan.app.access is None
+    assert plan.waiting.woken_by is WokenBy.TIMER
 
 
 def test_a_member_that_locked_everybody_out_serves_tls_again():
