@@ -229,9 +229,7 @@ def _keep_users(client: Client, access: Access) -> None:
         if ROOT not in roles:
             client.role_add(ROOT)
         client.user_grant_role(ROOT, ROOT)
-    if ALL_KEYS not in roles:
-        client.role_add(ALL_KEYS)
-    client.role_grant_permission(ALL_KEYS, EVERY_KEY, EVERY_KEY, "readwrite")
+    _keep_all_keys(client, roles)
     for user in access.users:
         if user.prefixes:
             _keep_own_role(client, roles, user)
@@ -246,6 +244,12 @@ def _keep_users(client: Client, access: Access) -> None:
         if ROLE + name in roles:
             client.role_delete(ROLE + name)
     client.auth_enable()
+
+
+def _keep_all_keys(client: Client, present: Collection[str]) -> None:
+    if ALL_KEYS not in present:
+        client.role_add(ALL_KEYS)
+    client.role_grant_permission(ALL_KEYS, EVERY_KEY, EVERY_KEY, "readwrite")
 
 
 def _keep_own_role(client: Client, present: Collection[str], user: UserSpec) -> None:
@@ -273,6 +277,8 @@ def add_user(client: Client, present: Collection[str], user: UserSpec) -> None:
 
 def set_role(client: Client, name: str, role: str) -> None:
     """Give a user one role, and take all others away."""
+    if role == ALL_KEYS and role not in client.role_list():  # auth has never been on
+        _keep_all_keys(client, ())
     if role not in ("", ROOT):
         client.role_get(role)  # no user is made for a role that is not there
     add_user(client, client.user_list(), UserSpec(name, role))

@@ -182,6 +182,17 @@ def test_an_application_is_let_in_for_its_prefix_and_lets_in_nobody_else(
         assert Upkeep(admin, Path("raftkvctl")).list_users([wanted.client_url]) == ("root",)
 
 
+def test_a_user_gets_all_keys_where_auth_has_never_been_on(started: Started) -> None:
+    admin, wanted = started
+    urls, upkeep = [wanted.client_url], Upkeep(admin, Path("raftkvctl"))
+    with Client(urls, tls=admin.tls) as client:
+        client.role_add("readers")
+        for role in ("readers", "all-keys", "root"):
+            upkeep.set_role(urls, "bob", role)
+            assert list(client.user_get("bob")) == [role]
+        assert len(client.role_get("all-keys")) == 1
+
+
 def test_restored_data_that_had_no_users_serves_nobody_without_rights(
     started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
