@@ -223,10 +223,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     issued, revoked = credentials.read_issued(charm, relation, revoking)
     ca = related.ca if related else _read_related_ca(charm)
     units = goal_state.read_units()
-    peers, leavers = (
-        _read_peers(relation, units),
-        _read_leavers(charm, relation, units, goal_state),
-    )
+    peers, leavers = _read_peers(relation, units), _read_leavers(charm, units, goal_state)
     return JujuFacts(
         unit=UnitName(charm.unit.name),
         is_leader=charm.unit.is_leader(),
@@ -365,16 +362,14 @@ def _read_peers(
 
 
 def _read_leavers(
-    charm: ops.CharmBase,
-    relation: ops.Relation | None,
-    known: Mapping[UnitName, str],
-    goal_state: GoalState,
+    charm: ops.CharmBase, known: Mapping[UnitName, str], goal_state: GoalState
 ) -> tuple[PeerUnit, ...]:
     """Return what the units show that leave and are out of the peer relation already.
 
     A unit that boots meanwhile never sees them as peers, yet one may have the only copy of the
     data.
     """
+    relation = charm.model.get_relation(PEER_RELATION)
     if relation is None:
         return ()
     present = {unit.name for unit in relation.units} | {charm.unit.name}
