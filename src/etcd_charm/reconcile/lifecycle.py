@@ -5,6 +5,7 @@ cluster its quorum or its data until it is safe, or until the operator forces it
 """
 
 import logging
+from contextlib import suppress
 from dataclasses import replace
 
 from etcd_charm.cluster.errors import Retry
@@ -86,6 +87,9 @@ class Teardown:
             juju = self._reconciler.read_juju()
         except Retry as obstacle:
             return LeaveDecision(Farewell.RETRY, reason=str(obstacle))
+        if wanted := juju.describe_wanted():
+            with suppress(OSError):  # a full disk keeps nobody from leaving
+                self._workload.replace_lapsed(wanted)
         facts = self._reconciler.observe(juju, None)
         if facts.is_dying and facts.units_alive and facts.view is not None:
             # Members are asked themselves: Juju shows a dying unit old databags, or none.

@@ -552,6 +552,9 @@ class LocalWorkload(Workload):
     def renew_certificates(self) -> None:
         self._memory.change(renews=True)
 
+    def replace_lapsed(self, wanted: Wanted) -> None:
+        self._keys.replace_lapsed(wanted, dt.datetime.now(dt.timezone.utc))
+
     def load_issued(self) -> str:
         return self._memory.load().issued
 

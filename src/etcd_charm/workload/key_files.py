@@ -11,6 +11,7 @@ import hashlib
 import socket
 import uuid
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from etcd_charm.cluster.interfaces.tls import (
@@ -192,6 +193,11 @@ class KeyFiles:
         self._keep_leaf("server", own, wanted.member_name, names, now, chain)
         host.write_file(self._paths.server_authority, "", mode=0o600)
         return ""
+
+    def replace_lapsed(self, wanted: Wanted, now: dt.datetime) -> None:
+        """Keep a unit that leaves reachable: no related authority renews its certificate."""
+        if self.read_related_authority() and not self._is_showable(wanted, now):
+            self._write_server(replace(wanted, related_server=None), now)
 
     def read_related_authority(self) -> str:
         """Return the related authority of the server certificate; empty for the charm's own."""

@@ -171,6 +171,7 @@ class FakeEngine:
         self.former: list[str] = []
         """Users that came with data, each with a role of its own."""
         self.renewals = 0
+        self.lapse_checks = 0
         self.proof_hash = 5
         self.access: list[Access] = []
         self.requests: tuple[str, ...] = ()
@@ -389,6 +390,9 @@ class FakeEngine:
 
     def renew_certificates(self) -> None:
         self.renewals += 1
+
+    def replace_lapsed(self, wanted: Wanted) -> None:
+        self.lapse_checks += 1
 
     def disarm_alarms(self, urls: Sequence[str]) -> int:
         return 1

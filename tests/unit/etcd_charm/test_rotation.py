@@ -486,6 +486,17 @@ def test_a_renewal_that_begins_later_leaves_the_former_certificate_serving(paths
     assert (paths.tls / "server.crt").read_text() == wanted.related_server.certificate
 
 
+def test_a_unit_that_leaves_signs_for_itself_when_its_related_certificate_ends(paths, authorities):
+    keys, _, wanted = answered(paths, authorities, make_authority("related", NOW), days=3)
+    keys.write(wanted, NOW)
+    leaving = make_wanted(authorities)
+    keys.replace_lapsed(leaving, NOW + dt.timedelta(days=2))
+    assert (paths.tls / "server.crt").read_text() == wanted.related_server.certificate
+    keys.replace_lapsed(leaving, NOW + dt.timedelta(days=3))
+    served = (paths.tls / "server.crt").read_text()
+    assert find_flaw(served, authorities.server.certificate, "10.0.0.1") == ""
+
+
 def test_a_certificate_of_hours_is_no_news_while_it_is_renewed(paths, authorities):
     authority = make_authority("related", NOW)
     keys, _, wanted = answered(paths, authorities, authority, days=3)

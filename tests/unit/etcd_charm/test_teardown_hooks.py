@@ -72,6 +72,7 @@ def test_the_last_member_never_stops_while_no_other_unit_joins(bench):
     with pytest.raises(testing.errors.UncaughtCharmError, match="etcd/1 has joined"):
         b.run(b.context.on.stop(), state)
     assert b.engine.rests == SUCCESSOR_TRIES - 1
+    assert b.engine.lapse_checks == SUCCESSOR_TRIES, "its certificate may end at any time"
     assert b.engine.is_running
 
 

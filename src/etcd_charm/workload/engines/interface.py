@@ -494,6 +494,9 @@ class Workload(OptionsHere, Protocol):
     def renew_certificates(self) -> None:
         """Issue this unit's own certificates again when the files are next prepared."""
 
+    def replace_lapsed(self, wanted: Wanted) -> None:
+        """Have the charm's own authority sign in place of a related certificate that is at its end."""
+
     @property
     def maintenance(self) -> Maintenance:
         """What an operator asks of the members now and then."""
