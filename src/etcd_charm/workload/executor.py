@@ -414,6 +414,7 @@ class LocalWorkload(Workload):
             self._move_data(self._target)
         self._write_config(is_starting=True)
         # The files count once the former process is gone. A full disk fails here, while it serves.
+        self._memory.demand_room()
         self._memory.change(started_with="")
         if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")

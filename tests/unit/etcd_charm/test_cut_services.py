@@ -1,5 +1,7 @@
 """A hook ends between the files of a service and its word to systemd: the next one has that word."""
 
+import errno
+import tempfile
 from dataclasses import replace
 
 import pytest
@@ -110,3 +112,27 @@ def test_a_member_that_was_not_stopped_does_not_count_as_restarted(paths, member
     assert after.serving_url == before.serving_url
     workload.execute(RestartMember(fingerprint), None)
     assert MemoryFile(paths.memory).load().started_with == fingerprint
+
+
+@pytest.mark.parametrize("fills_at_stop", [False, True])
+def test_a_full_disk_leaves_no_member_stopped(paths, member, monkeypatch, fills_at_stop):
+    """The restart is owed from an earlier hook, so no file has to change before it."""
+    workload, systemd, wanted = member
+    MemoryFile(paths.memory).change(started_with="")
+    fingerprint, said = workload.prepare(wanted, None).fingerprint, []
+    make_file = tempfile.mkstemp
+
+    def fill_up(**words):
+        if not fills_at_stop or "stop" in said:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return make_file(**words)
+
+    monkeypatch.setattr(tempfile, "mkstemp", fill_up)
+    monkeypatch.setattr(host, "stop_service", lambda _: said.append("stop"))
+
+    def restart():
+        with pytest.raises(OSError, match="No space left"):
+            workload.execute(RestartMember(fingerprint), None)
+
+    said += systemd.hear(restart)
+    assert ("stop" in said, "start" in said) == (fills_at_stop, fills_at_stop)

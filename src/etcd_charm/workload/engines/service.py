@@ -133,8 +133,11 @@ class Service:
     def restart(self, when_stopped: Callable[[], None]) -> bool:
         """Stop and start the engine; return whether it was ready within the bounded wait."""
         host.stop_service(self.name)
-        when_stopped()
-        return self.start()
+        try:
+            when_stopped()
+        finally:  # a disk that has filled up meanwhile must not leave the member stopped
+            is_ready = self.start()
+        return is_ready
 
 
 def keep_files(

@@ -160,6 +160,13 @@ class MemoryFile:
         host.write_file(self._path, json.dumps(asdict(memory), indent=1) + "\n", mode=0o600)
         return memory
 
+    def demand_room(self) -> None:
+        """Raise `OSError` if a change could not be written now."""
+        trial = self._path.with_suffix(".trial")
+        trial.unlink(missing_ok=True)
+        host.write_file(trial, json.dumps(asdict(self.load())), mode=0o600)
+        trial.unlink()
+
     def note(self, **changes: Any) -> None:
         """Replace fields that a later look finds again, unless the disk takes no files.
 
