@@ -155,7 +155,7 @@ list-snapshots:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Folder of the archives.
+      description: Folder of the archives. If it is none, the result `warning` says so.
   additionalProperties: false
 verify-snapshot:
   description: |

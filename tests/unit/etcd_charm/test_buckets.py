@@ -342,3 +342,16 @@ def test_the_key_is_told_to_nobody(bench):
     shown = [state.app_status, state.unit_status, b.context.juju_log, b.context.action_results]
     shown += [(bag.local_app_data, bag.local_unit_data) for bag in state.relations]
     assert PHRASE not in repr(shown)
+
+
+def test_a_folder_that_is_not_there_hides_no_snapshot_of_the_bucket(bench):
+    b, state = related(bench)
+    snapshot_id = act(b, state, "snapshot")["snapshot"]["id"]
+
+    def refuse(target):
+        raise NeedsOperator(f"there is no folder {target}")
+
+    b.engine.list_snapshots = refuse
+    listed = act(b, state, "list-snapshots", target="/srv/backups")
+    assert listed["warning"] == "there is no folder /srv/backups"
+    assert snapshot_id in listed["output"]

@@ -145,10 +145,8 @@ def awaits_distrust(facts: Facts) -> bool:
     """Whether auth stays on because a unit still trusts a certificate that is for one user only."""
     if facts.settings.has_auth or not facts.is_leader or not is_on(facts.access):
         return False
-    others = (
-        *facts.peers,
-        *facts.leavers,
-    )  # a leaver serves to its end with the files that it has
+    # A leaver serves to its end with the files that it has.
+    others = (*facts.peers, *facts.leavers)
     return bool(facts.client_trust) or any(peer.client_trust for peer in others)
 
 

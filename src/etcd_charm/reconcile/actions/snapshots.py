@@ -214,7 +214,11 @@ class SnapshotActions:
 
     def _list_snapshots(self, event: ops.ActionEvent) -> None:
         target = read_target(event, SNAPSHOT_FOLDER)
-        found = self.context.workload.list_snapshots(target)
+        try:
+            found = self.context.workload.list_snapshots(target)
+        except NeedsOperator as need:  # those in the bucket are still wanted
+            found = ()
+            event.set_results({"warning": str(need)})
         lines = [
             f"{entry.path} {format_size(entry.size_bytes)} {entry.made_at}" for entry in found
         ]
