@@ -8,6 +8,8 @@ from typing import Final
 
 _SHORT_OFFSET: Final = re.compile(r"(?<=\d)([+-]\d\d)(\d\d)?$")
 _FRACTION: Final = re.compile(r"[.,](\d+)")
+_MISREAD: Final = re.compile(r"\d\d(-|(:?\d\d)?[.,])")
+"""Python takes 14.03 for 14:00 and a fraction of a second, and 14-03 for 14:00 with an offset."""
 
 
 def read_time(text: str) -> datetime:
@@ -25,9 +27,10 @@ def _in_one_form(text: str) -> tuple[str, str]:
     words = words[:-1].rstrip() + "+00:00" if words[-1:] in ("Z", "z") else words
     words = words[:-3].rstrip() + "+00:00" if words.endswith("UTC") else words
     date, _, clock = words.replace("T", " ", 1).partition(" ")
-    clock = _SHORT_OFFSET.sub(
-        lambda found: f"{found[1]}:{found[2] or '00'}", clock.replace(" ", "")
-    )
+    clock = clock.replace(" ", "")
+    if _MISREAD.match(clock):
+        raise ValueError("a colon is missing")
+    clock = _SHORT_OFFSET.sub(lambda found: f"{found[1]}:{found[2] or '00'}", clock)
     return date, _FRACTION.sub(lambda found: f".{found[1][:6]:0<6}", clock)
 
 

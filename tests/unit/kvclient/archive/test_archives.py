@@ -24,7 +24,7 @@ from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain
 from kvclient.archive.collector import Collector, Look
 from kvclient.archive.folder import History, drop_partial, list_spans, read_end, write_segment
-from kvclient.archive.times import format_time, parse_time
+from kvclient.archive.times import format_time, parse_time, read_time
 from kvclient.archive.verification import Verified, verify
 from raftkvctl.past.archived import Continuation
 from raftkvctl.past.states import open_history, read_archived
@@ -81,6 +81,13 @@ def test_times_are_utc_unless_they_say_otherwise(text: str, second: int) -> None
 def test_what_is_no_time_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(ValueError, match=r"write it like 2026-12-18 14:03:20"):
         parse_time(text)
+
+
+@pytest.mark.parametrize("clock", ["14.03", "14,03", "14-03", "14:03.20", "1403.20", "14.03.20"])
+def test_a_time_without_its_colons_is_not_taken_for_another_one(clock: str) -> None:
+    for read in (parse_time, read_time):
+        with pytest.raises(ValueError, match=r"is no time|colon"):
+            read(f"2026-12-18 {clock}")
 
 
 def test_a_shown_time_can_be_typed() -> None:
