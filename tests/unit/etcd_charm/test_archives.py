@@ -244,6 +244,18 @@ def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, t
     assert list_spans(tmp_path) == [Span(41, 50)]
 
 
+@pytest.mark.parametrize("key", ["", KEY])
+@pytest.mark.parametrize("left", [0, -3])
+def test_a_snapshot_needs_no_damaged_changes_that_it_has_itself(store, tmp_path, key, left):
+    archive = ArchiveStore(store, "app", key)
+    del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
+    archive.put("1", name_segment(11, 20), make_segment(11, 20))
+    name = archive.list_segments("1")[Span(11, 20)]
+    store.objects[name] = store.objects[name][:left]
+    archive.fetch(archive.list_restorable()[0], tmp_path)
+    assert list_spans(tmp_path) == [Span(21, 30)]
+
+
 def test_changes_that_had_another_key_for_a_while_are_not_restorable(store):
     """So it is after a snapshot with an older key was verified."""
     archive = ArchiveStore(store, "app", KEY)

@@ -39,6 +39,7 @@ from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcdwire.changes.rows import Row, revision_of
 from etcdwire.changes.segments import (
     Header,
+    Segment,
     SegmentBuilder,
     SegmentError,
     Span,
@@ -278,11 +279,10 @@ class ArchiveStore:
         for span, name in found.segments.items():
             if not span.first <= last <= span.last:
                 continue
-            with suppress(NeedsOperator, SegmentError):  # joined meanwhile, or of a former key
-                ((_, data),) = self._objects.read_all((name,))
-                moments = decode_segment(self._open(name, data)).moments
-                own = next(moment for moment in moments if moment.revision >= last)
-                return own.second >= second and not own.is_late
+            with suppress(NeedsOperator):  # joined meanwhile
+                if segment := self._read_segment(name):
+                    own = next(moment for moment in segment.moments if moment.revision >= last)
+                    return own.second >= second and not own.is_late
         return False
 
     def has_key(self, found: Restorable) -> bool:
@@ -360,8 +360,8 @@ class ArchiveStore:
             lasts = {segments[span]: span.last for span in chain}
             try:
                 is_spare = bool(names) and not reached and chain[0].last == found.base.revision
-                if is_spare and not self._opens(names[:1]):
-                    del names[0]  # the snapshot has its changes, and a newer key
+                if is_spare and self._read_segment(names[0]) is None:
+                    del names[0]  # the snapshot has its changes
                 for name, data in self._objects.read_all(names):
                     header, opened = _cut(name, self._open(name, data), lasts[name])
                     if second and 0 < found.ended_s < header.last_second:
@@ -378,6 +378,17 @@ class ArchiveStore:
                     raise
             else:
                 return
+
+    def _read_segment(self, name: str) -> Segment | None:
+        """Return a segment; nothing if it is damaged, or has another key.
+
+        Raises:
+            NeedsOperator: it is not there, or the bucket does not answer.
+        """
+        ((_, data),) = self._objects.read_all((name,))
+        with suppress(NeedsOperator, SegmentError):
+            return decode_segment(self._open(name, data))
+        return None
 
     def _open(self, name: str, data: bytes) -> bytes:
         if not name.endswith(ENCRYPTED):
