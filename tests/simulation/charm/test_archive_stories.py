@@ -32,7 +32,7 @@ from etcdwire.changes.segments import (
 )
 from etcdwire.hot import encode_key_value
 from kvclient.archive import ArchiveError
-from kvclient.archive.chain import find_end
+from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
 from tests.unit.etcd_charm.fake_engine import FakeStore
@@ -255,6 +255,26 @@ class Story:
             longer = replace(found, chain=found.chain[: len(part.chain) + 1])
             assert part == found or not self.archive.has_key(longer)
 
+    def check_loss(self, found: Restorable, folder: Path) -> None:
+        """An object is lost or damaged: a restore that needs it says so, and no other one minds."""
+        span = self.rng.choice(found.chain)
+        name, objects = found.segments[span], dict(self.store.objects)
+        for other, one in found.segments.items():  # none stands in for it
+            if other not in found.chain:
+                self.store.objects.pop(one, None)
+        if set(self.archive.list_segments(found.history)) == set(found.chain):
+            self.store.objects[name] = b""
+            if span != found.chain[-1] and self.rng.random() < 0.5:
+                del self.store.objects[name]
+            folder.mkdir()
+            if span == found.chain[0] and find_chain(found.chain[1:], found.base.revision):
+                self.archive.fetch(found, folder, revision=found.last_revision)
+            else:
+                with pytest.raises(NeedsOperator, match="the last that can be reached") as refusal:
+                    self.archive.fetch(found, folder, revision=found.last_revision)
+                assert span.first - 1 <= int(str(refusal.value).split()[-1]) < span.last
+        self.store.objects = objects
+
     def restore_to(self, point: Point) -> list[Row] | None:
         """What the action restores; nothing if it refuses."""
         present = Present(self.branch, f"{self.cluster:x}", not self.raises_revisions)
@@ -319,6 +339,7 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
     for number, found in enumerate(story.archive.list_restorable()):
         if story.archive.has_key(found) and found.history not in story.strayed:
             story.check(found, tmp_path / str(number))
+            story.check_loss(found, tmp_path / f"lost-{number}")
         story.check_key(found)
 
 

@@ -728,6 +728,34 @@ def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):
     ]
 
 
+@pytest.mark.parametrize("point", [{"time": format_time(NOON + 15)}, {"revision": 15}])
+@pytest.mark.parametrize("is_missing", [True, False])
+def test_a_gap_is_not_taken_for_the_end_of_the_changes(bench, store, point, is_missing):
+    """The replay gets nothing from behind it, so it would say that nothing was changed since."""
+    b, state = related(bench)
+    name = f"app/changes/1/{name_segment(11, 20)}"
+    store.objects[name] = b""
+    if is_missing:
+        del store.objects[name]
+    b.engine.store = place_in(state, store)
+    gap = "lacks revisions 11 to 20" if is_missing else name_segment(11, 20)
+    with pytest.raises(testing.ActionFailed, match=f"{gap}.*snapshot-1.tar.gz is revision 10"):
+        act(b, state, "restore", **point)
+    assert b.engine.replayed == ([], [])
+
+
+def test_a_refusal_names_no_scratch_folder(bench, store):
+    b, state = related(bench)
+    b.engine.store = place_in(state, store)
+
+    def refuse(_archive, changes, _arguments):
+        raise NeedsOperator(f"revision 99: {changes} ends there")
+
+    b.engine.replay_changes = refuse
+    with pytest.raises(testing.ActionFailed, match="revision 99: the archive ends there"):
+        act(b, state, "restore", revision=99)
+
+
 @pytest.mark.parametrize(
     ("wrong", "text"),
     [

@@ -82,19 +82,20 @@ class Past:
             source = folder / "snapshot.tar.gz"
             with open_sparing(source) as stream:
                 archive.fetch_snapshot(chosen, stream)
-            revision = archive.fetch_until(chosen, point, changes)
-            time = format_time(point.second)
-            until = f"--to-revision={revision}" if revision else f"--to-time={time}"
             try:
+                revision = archive.fetch_until(chosen, point, changes)
+                time = format_time(point.second)
+                until = f"--to-revision={revision}" if revision else f"--to-time={time}"
                 later = self._workload.replay_changes(source, changes, [until])
             except NeedsOperator as need:
+                reason = str(need).replace(f"{changes}/", "").replace(str(changes), "the archive")
                 advice = _list_advice(chosen, point, present)
-                raise NeedsOperator("; ".join((str(need), *advice))) from need
+                raise NeedsOperator("; ".join((reason, *advice))) from need
             yield later
 
 
 def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator[str]:
-    """Give what an operator has to know before naming the revision that a replay suggests."""
+    """Give what an operator has to know before naming the revision that a refusal suggests."""
     if not point.revision and (chosen.reuse or chosen.history != chosen.base.history):
         needs_id = chosen.needs_id(point.second) or point.snapshot_id
         yield KEEP_TIME + (f" and id={chosen.base.snapshot_id}" if needs_id else "")

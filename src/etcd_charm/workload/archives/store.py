@@ -350,7 +350,7 @@ class ArchiveStore:
         The archiver goes on meanwhile: a segment may be gone that was there, and a joined one has it.
 
         Raises:
-            NeedsOperator: one is damaged, or there is another key, or no room.
+            NeedsOperator: one is missing or damaged, or there is another key, or no room.
         """
         reached = 0
         while True:
@@ -359,11 +359,16 @@ class ArchiveStore:
             names = [segments[span] for span in chain if span.last > reached]
             lasts = {segments[span]: span.last for span in chain}
             try:
-                is_spare = bool(names) and not reached and chain[0].last == found.base.revision
+                is_spare = not reached and any(
+                    s.first <= found.base.revision + 1 for s in chain[1:]
+                )
                 if is_spare and self._read_segment(names[0]) is None:
-                    del names[0]  # the snapshot has its changes
+                    del names[0]  # the snapshot and the next one have its changes
                 for name, data in self._objects.read_all(names):
-                    header, opened = _cut(name, self._open(name, data), lasts[name])
+                    try:
+                        header, opened = _cut(name, self._open(name, data), lasts[name])
+                    except NeedsOperator as need:
+                        raise _end_at(found, reached, str(need)) from need
                     if second and 0 < found.ended_s < header.last_second:
                         if last := _find_last_seen(name, opened, found.ended_s):
                             _keep(target, *_cut(name, opened, last))
@@ -377,7 +382,10 @@ class ArchiveStore:
                 if lasts.keys() <= set(self.list_segments(found.history).values()):
                     raise
             else:
-                return
+                break
+        end = max(found.base.revision, reached)
+        if (revision or second) and (after := [one.first for one in segments if one.last > end]):
+            raise _end_at(found, end, f"the bucket lacks revisions {end + 1} to {min(after) - 1}")
 
     def _read_segment(self, name: str) -> Segment | None:
         """Return a segment; nothing if it is damaged, or has another key.
@@ -430,6 +438,15 @@ class ArchiveStore:
 def _name_later(found: Restorable) -> list[str]:
     """Return the segments with changes after the snapshot, in their order."""
     return [found.segments[span] for span in found.chain if span.last > found.base.revision]
+
+
+def _end_at(found: Restorable, revision: int, reason: str) -> NeedsOperator:
+    """Say why the changes that follow a snapshot are of no use after a revision."""
+    base = found.base
+    return NeedsOperator(
+        f"{reason}; the last that can be reached from {base.snapshot_id} is revision "
+        f"{max(base.last_revision, revision)}"
+    )
 
 
 def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
