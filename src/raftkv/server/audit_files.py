@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import glob
 import gzip
+import os
 import stat
 import zlib
 from collections.abc import Callable
@@ -43,12 +44,37 @@ class RotatedError(OSError):
         super().__init__("it was rotated meanwhile, ask again")
 
 
+class _Unpacking:
+    """A compressed file, and how far it was read: to get there anew takes as long as it did before.
+
+    It is open only while a piece is read.
+    """
+
+    def __init__(self) -> None:
+        self._descriptor = -1
+        self._at = 0
+        self._text = gzip.GzipFile(fileobj=cast("BinaryIO", self), mode="rb")
+
+    def go_on_in(self, file: BinaryIO) -> BinaryIO:
+        """The text, from where it was left."""
+        self._descriptor = file.fileno()
+        return cast("BinaryIO", self._text)
+
+    def read(self, size: int) -> bytes:
+        """The next compressed bytes."""
+        data = os.pread(self._descriptor, size, self._at)
+        self._at += len(data)
+        return data
+
+
 class AuditFiles:
     """Implements ``host.AuditSearch``. Files keep their number when they are renamed."""
 
     def __init__(self, path: str, count_unwritten: Callable[[], int] = int) -> None:
         self._path = Path(path)
         self._count_unwritten = count_unwritten
+        self._paused: dict[tuple[int, int], _Unpacking] = {}
+        """The last one, by the place of the next piece."""
 
     def search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> Found:
         """Look through one piece: of the newest file, or where the last one ended.
@@ -70,12 +96,17 @@ class AuditFiles:
                 raise RotatedError
             place = 0
         number, path = files[place]
+        unpacking = None
+        if path.suffix == ".gz":
+            unpacking = self._paused.pop((number, offset), None) or _Unpacking()
         try:
-            text, is_damaged = _read_piece(path, offset)
+            text, is_damaged = _read_piece(path, offset, unpacking)
         except FileNotFoundError:
             raise RotatedError from None
         lines, dropped = find_changes(text, wanted), count_dropped(text, since_ms)
         if text and not is_damaged:
+            if unpacking:
+                self._paused = {(number, offset + len(text)): unpacking}
             return Found(lines, number, offset + len(text), dropped=dropped)
         following = (files[place + 1][0], 0) if place + 1 < len(files) else (0, 0)
         return Found(lines, *following, path.name if is_damaged else "", dropped)
@@ -102,13 +133,14 @@ def _hash_head(path: Path) -> int:
     return 0
 
 
-def _read_piece(path: Path, offset: int) -> tuple[bytes, bool]:
+def _read_piece(path: Path, offset: int, unpacking: _Unpacking | None) -> tuple[bytes, bool]:
     """Whole lines, and whether the file is an archive that cannot be read behind them."""
     if path.suffix in UNREAD_SUFFIXES:
         return b"", True
     pieces: list[bytes] = []
     try:
-        with _open(path) as file:
+        with path.open("rb") as opened:
+            file = unpacking.go_on_in(opened) if unpacking else opened
             file.seek(offset)
             while len(pieces) * READ_BYTES < PIECE_BYTES and (piece := file.read(READ_BYTES)):
                 pieces.append(piece)
@@ -117,7 +149,3 @@ def _read_piece(path: Path, offset: int) -> tuple[bytes, bool]:
     except (EOFError, zlib.error, gzip.BadGzipFile):
         return b"".join(pieces), True
     return b"".join(pieces), False
-
-
-def _open(path: Path) -> BinaryIO:
-    return cast("BinaryIO", gzip.open(path)) if path.suffix == ".gz" else path.open("rb")

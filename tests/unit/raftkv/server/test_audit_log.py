@@ -6,6 +6,9 @@ import gzip
 import random
 from pathlib import Path
 
+import pytest
+
+from raftkv.server import audit_files
 from raftkv.server.audit_files import AuditFiles
 from raftkv.server.audit_log import next_place
 
@@ -53,3 +56,25 @@ def test_changes_of_version_2_are_found_whatever_their_bytes(tmp_path: Path) -> 
     files = AuditFiles(str(tmp_path / "audit.log"))
     for wanted in ((b"/caf\xe9", b""), (b"/caf\xe9", b"/caf\xea"), (b"/c", b"/d")):
         assert files.search(wanted, 0, 0, 0).lines == [put]
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_an_archive_is_unpacked_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_alone: bool
+) -> None:
+    """Its beginning is destroyed after the first piece. Another search beside it only costs time."""
+    monkeypatch.setattr(audit_files, "PIECE_BYTES", audit_files.READ_BYTES)
+    lines = [b'{"method":"Put","key":"k","revision":%d}' % number for number in range(9000)]
+    packed = gzip.compress(b"\n".join(lines) + b"\n")
+    archive = tmp_path / "audit.log.2.gz"
+    archive.write_bytes(packed)
+    files = AuditFiles(str(tmp_path / "audit.log"))
+    pieces = [files.search((b"k", b""), 0, 0, 0)]
+    if is_alone:
+        archive.write_bytes(packed[:50] + bytes(50) + packed[100:])
+    while (last := pieces[-1]).next_file_id:
+        if not is_alone:
+            files.search((b"k", b""), 0, 0, 0)
+        pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
+    assert len(pieces) > 3
+    assert [line for piece in pieces for line in piece.lines] == lines
