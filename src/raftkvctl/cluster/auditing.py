@@ -74,6 +74,7 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
     """The last changes that any member logged, and whose log is missing."""
     records: list[dict[str, Any]] = []
     missing = []
+    unable = able = 0
     with connect(options) as client:
         members = client.member_list(linearizable=False)
     for member in members:
@@ -84,13 +85,17 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
         try:
             with connect_member(options, member) as one:
                 found, gaps = _ask(one, wanted, name)
+                able += 1
                 records += found
                 missing += [f"{gap}: changes may be missing" for gap in gaps]
         except KvClientError as error:
+            reason = error.message
             if isinstance(error, RequestError) and error.code == Code.UNIMPLEMENTED:
-                text = "this server has no audit log: raftkvd keeps one"
-                raise KvClientError(text, error.endpoint) from None
-            missing.append(f"The changes that {name} carried out are missing: {error.message}")
+                unable += 1
+                reason = "it runs an earlier version"
+            missing.append(f"The changes that {name} carried out are missing: {reason}")
+    if unable and not able:
+        raise KvClientError("this server has no audit log: raftkvd keeps one")
     records.sort(key=lambda record: str(record["time"]))
     return records[-wanted.limit :] if wanted.limit else records, missing
 

@@ -129,7 +129,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
 
     However little is asked for: the others show what is usual, who was away, and whose clock is wrong.
     """
-    histories, missing = [], []
+    histories, missing, unable = [], [], 0
     with connect(options) as client:
         members = client.member_list(linearizable=False)
     for member in members:
@@ -156,9 +156,12 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
         except RequestError as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise
-            raise KvClientError("this server keeps no samples: raftkvd does") from None
+            unable += 1
+            missing.append(f"{name} keeps no samples: it runs an earlier version")
         except KvClientError as error:
             missing.append(f"{name} does not answer: {error.message}")
+    if unable and len(missing) == len(members):
+        raise KvClientError("this server keeps no samples: raftkvd does")
     return histories, missing
 
 

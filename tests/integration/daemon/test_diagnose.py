@@ -32,6 +32,7 @@ from raftkvctl.__main__ import run
 from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_slow_disks import syncs_with
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.authority import Authority
 from tests.kit.clocks import WrongClock, find_library
 from tests.kit.disks import small_disk
@@ -127,6 +128,27 @@ def test_a_member_that_is_down_has_its_name(tmp_path: Path, capsys: Output) -> N
             6 * INTERVAL_S,
             "m0 could not reach m1",
         )
+
+
+def test_a_member_of_an_earlier_version_hides_no_other(tmp_path: Path, capsys: Output) -> None:
+    released = unpack("daemon-0.1.0.tar.xz", tmp_path / "released")
+    with Cluster("raftkv", tmp_path, size=2, sources=released) as cluster:
+        new = cluster.members[1]
+        words = ["--endpoints", new.client_url]
+        for command in (["diagnose"], ["audit", "k"]):
+            assert run([*words, *command]) == 1
+            assert "Error: this server" in capsys.readouterr().err
+        new.arguments += ["--audit-log", str(tmp_path / "audit.log")]
+        upgrade(cluster, new)
+        with cluster.client([new.client_url]) as client:
+            client.put("k", "v")
+        wait_for((tmp_path / "audit.log").read_bytes, 10, "the change has its line")
+        assert run([*words, "diagnose"]) == 0
+        assert "m0 keeps no samples" in capsys.readouterr().err
+        assert run([*words, "audit", "k"]) == 1
+        told = capsys.readouterr()
+        assert '"k"' in told.out
+        assert "m0 carried out are missing: it runs an earlier version" in told.err
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="no strace here")
