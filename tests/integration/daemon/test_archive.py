@@ -573,6 +573,7 @@ def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
         assert "archiving goes on" in archiving.stderr.readline()
         last = client.put("d", "1")
         wait_for(lambda: f"raftkv_archive_revision {last}\n" in metrics.read_text(), 20, "all")
+        assert "\nraftkv_archive_timestamp_seconds " in metrics.read_text()
         assert stop_archive(archiving) == last
         assert verify(disk).runs == (Span(revision, last),)
 

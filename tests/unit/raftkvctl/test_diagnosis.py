@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from etcdwire.own_services.standby import StandbyStatusResponse
-from raftkvctl.cluster.diagnosing import DAY_MS, find_span, list_known
+from raftkvctl.cluster.diagnosing import DAY_MS, _as_json, _clock, find_span, list_known
 from raftkvctl.cluster.diagnosis import (
     BEHIND,
     DISK_FULL,
@@ -24,6 +26,7 @@ from raftkvctl.cluster.diagnosis import (
     look_at_part,
 )
 from raftkvctl.options import UsageError
+from raftkvctl.past.archived import read_time
 
 STEP_MS = 5000
 PEERS = (PeerSample(2, 400, 1500), PeerSample(3, 500, 2000))
@@ -204,6 +207,22 @@ def test_effects_are_those_of_all_members() -> None:
     members[2].samples[12].leader_changes = 1
     text = "\n".join(describe(find_problems(members)[0], str))
     assert "Meanwhile the leader changed and 5 writes failed." in text
+
+
+def test_a_shown_time_means_the_same_to_revert_in_any_zone() -> None:
+    problem = Problem(RESTART, "m1", "", 1797559800000, 1797559800000, "", 1)
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TZ", "JST-9")
+            time.tzset()
+            shown = describe(problem, _clock)[0].partition(" to ")[0]
+            assert shown == "2026-12-18 02:10:00 UTC"
+            for text in (shown, shown.removesuffix(" UTC"), _as_json(problem)["began"]):
+                assert (
+                    read_time(text) * 1000 == sum(find_span("", text, 0)) / 2 == problem.began_ms
+                )
+    finally:
+        time.tzset()
 
 
 def test_times() -> None:
