@@ -620,6 +620,36 @@ def test_what_a_former_key_opens_is_listed_with_it(bench, store):
     )
 
 
+def test_a_key_that_came_back_is_listed_with_both_its_times(bench, store):
+    b, state = related(bench)
+    del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
+    ArchiveStore(store, "app", KEY).put("1", name_segment(11, 20), make_segment(11, 20))
+    b.engine.store = place_in(state, store)
+    later, earlier = act(b, state, "list-snapshots")["restorable"].splitlines()
+    assert later == f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)"
+    assert earlier.endswith("(revision 10), then with another snapshot-key")
+
+
+def test_an_unreadable_segment_hides_no_later_snapshot(bench, store, monkeypatch):
+    """A store refuses the first bytes of an empty object."""
+    b, state = related(bench)
+    name = f"app/changes/1/{name_segment(11, 20)}"
+    store.objects[f"{name}.enc"] = store.objects.pop(name)
+    b.engine.store = place_in(state, store)
+    read_all = b.engine.store.read_all
+
+    def refuse(names, *size_bytes):
+        if any(one.endswith(".enc") for one in names):
+            raise NeedsOperator("InvalidRange")
+        return read_all(names, *size_bytes)
+
+    monkeypatch.setattr(b.engine.store, "read_all", refuse)
+    assert act(b, state, "list-snapshots")["restorable"].splitlines() == [
+        f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)",
+        "not known: from 2026-01-02 on: InvalidRange",
+    ]
+
+
 def test_a_damaged_segment_hides_no_snapshot(bench, store):
     b, state = related(bench)
     name = name_segment(21, 30)

@@ -56,7 +56,7 @@ class Past:
         found: dict[tuple[str, int], list[Restorable]] = {}
         for one in archive.list_restorable(self._kept, read_present(self._charm)):
             found.setdefault((one.history, one.last_revision), []).insert(0, one)
-        lines = [_describe(archive, oldest_first) for oldest_first in found.values()]
+        lines = [line for same_end in found.values() for line in _describe(archive, same_end)]
         return {"restorable": "\n".join(lines)} if lines else {}
 
     @contextmanager
@@ -103,22 +103,34 @@ def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator
         yield BEFORE_RESTORE
 
 
-def _describe(archive: "ArchiveStore", found: list[Restorable]) -> str:
-    """Return from when on snapshots lead to one end; ``found`` has the oldest first."""
-    try:
-        whole = next((one for one in found if archive.has_key(one)), None)
-        parts = map(archive.cut_to_key, found)
-        one = whole or next((one for one in parts if one.last_revision > one.base.revision), None)
-        if one is None:
-            return f"not with this snapshot-key: from {found[0].base.made_at} on"
-        end = archive.read_end(one)
-    except NeedsOperator as need:  # the snapshots and the other histories are wanted all the more
-        return f"not known: from {found[0].base.made_at} on: {need}"
+def _describe(archive: "ArchiveStore", found: list[Restorable]) -> list[str]:
+    """Return how far the key leads from the snapshots of one end, the newest part first.
+
+    ``found`` has the oldest first.
+    """
+    lines: list[str] = []
+    problem, reached = "", 0
+    for whole in found:
+        if whole.base.revision < reached:
+            continue
+        try:
+            one = archive.cut_to_key(whole)
+            if one.last_revision > one.base.revision:
+                rest = "" if one == whole else ", then with another snapshot-key"
+                lines.insert(0, _describe_part(archive, one, rest))
+                reached = one.last_revision
+        except NeedsOperator as need:  # the other snapshots are wanted all the more
+            problem = problem or f"not known: from {whole.base.made_at} on: {need}"
+    lines += [problem] if problem else []
+    return lines or [f"not with this snapshot-key: from {found[0].base.made_at} on"]
+
+
+def _describe_part(archive: "ArchiveStore", one: Restorable, rest: str) -> str:
+    end = archive.read_end(one)
     how = f", from before a {one.reuse}: revision= needs id={one.base.snapshot_id}"
     return (
         f"{one.base.made_at} (revision {one.base.last_revision}) to "
-        f"{format_time(end.last_second)} (revision {end.last})"
-        f"{'' if whole else ', then with another snapshot-key'}{how if one.reuse else ''}"
+        f"{format_time(end.last_second)} (revision {end.last}){rest}{how if one.reuse else ''}"
     )
 
 
