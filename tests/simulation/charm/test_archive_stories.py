@@ -267,7 +267,8 @@ class Story:
             if span != found.chain[-1] and self.rng.random() < 0.5:
                 del self.store.objects[name]
             folder.mkdir()
-            if span == found.chain[0] and find_chain(found.chain[1:], found.base.revision):
+            is_spare = span == found.chain[0] and find_chain(found.chain[1:], found.base.revision)
+            if is_spare or self.archive.list_segments(found.history).get(span, name) != name:
                 self.archive.fetch(found, folder, revision=found.last_revision)
             else:
                 with pytest.raises(NeedsOperator, match="the last that can be reached") as refusal:
