@@ -8,7 +8,7 @@ from typing import Final
 
 _SHORT_OFFSET: Final = re.compile(r"(?<=\d)([+-]\d\d)(\d\d)?$")
 _FRACTION: Final = re.compile(r"[.,](\d+)")
-_MISREAD: Final = re.compile(r"\d\d(-|(:?\d\d)?[.,])")
+_MISREAD: Final = re.compile(r"\d\d(-(?!\d\d:\d\d$)|(:?\d\d)?[.,])")
 """Python takes 14.03 for 14:00 and a fraction of a second, and 14-03 for 14:00 with an offset."""
 
 

@@ -90,6 +90,10 @@ def test_a_time_without_its_colons_is_not_taken_for_another_one(clock: str) -> N
             read(f"2026-12-18 {clock}")
 
 
+def test_a_whole_hour_may_have_an_offset_with_a_colon() -> None:
+    assert parse_time("2026-12-18 14-05:00") == parse_time("2026-12-18 19:00")
+
+
 def test_a_shown_time_can_be_typed() -> None:
     assert parse_time(format_time(DAY)) == DAY
 
