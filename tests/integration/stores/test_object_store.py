@@ -160,5 +160,7 @@ def test_small_objects_are_listed_read_moved_and_removed(
     assert store.list_names("app/changes") == [name.removeprefix("app/changes/") for name in names]
     assert list(store.read_all(names)) == [(name, name.encode() * 100) for name in names]
     assert dict(store.read_all(names, 5)) == {name: name.encode()[:5] for name in names}
+    store.write(names[0], b"")
+    assert list(store.read_all(names[:1], 5)) == [(names[0], b"")]
     store.remove([f"app/changes/1/{number:02d}" for number in range(21)])
     assert store.list_names("app") == ["scheduled/etcd-snapshot-1.tar.gz"]

@@ -243,7 +243,12 @@ class ObjectStore(SnapshotStore):
         with self._connect() as client, ThreadPoolExecutor(READERS) as pool:
 
             def read(name: str) -> tuple[str, bytes]:
-                answer = client.get_object(self._bucket.name, self._name(name), length=size_bytes)
+                try:
+                    answer = client.get_object(self._bucket.name, self._name(name), 0, size_bytes)
+                except minio.S3Error as error:
+                    if error.code == "InvalidRange":  # an empty object has no first bytes
+                        return name, b""
+                    raise
                 with closing(answer):
                     return name, answer.read(size_bytes or None)
 
