@@ -126,6 +126,9 @@ def read_segment(path: Path, *, is_last: bool) -> SegmentContents:
         try:
             record = decode_chained(data, offset, chain)
         except RecordError as error:
+            if len(whole := _add_last_hole(path, data)) > len(data):
+                data = whole
+                continue
             behind = find_entry_end(data, offset, chain)
             _refuse_damage(path, data, offset, str(error), is_last=is_last, behind=behind)
             torn_bytes = len(data.rstrip(b"\0")) - offset
@@ -151,9 +154,9 @@ def read_segment(path: Path, *, is_last: bool) -> SegmentContents:
 
 
 def _read_written(path: Path) -> bytes:
-    """A segment without the zeros that were only preallocated: most of it, when it is young.
+    """A segment without the hole at its end: most of it, when it is young.
 
-    The file system knows where bytes were written; one that does not says "everywhere".
+    A file system that knows no holes says that there is none.
     """
     with path.open("rb", buffering=0) as file:
         size = file.seek(0, os.SEEK_END)
@@ -177,6 +180,11 @@ def _read_written(path: Path) -> bytes:
     return bytes(data)
 
 
+def _add_last_hole(path: Path, data: bytes) -> bytes:
+    """All of a segment. A record may end in the hole: ZFS and sparse copies store no written zeros."""
+    return data.ljust(path.stat().st_size, b"\0")
+
+
 def _drop_incomplete_write(path: Path, records: list[RawRecord]) -> int:
     """Remove the records of a write that was not finished; return where the rest ends."""
     while not records[-1].ends_write:
@@ -191,7 +199,7 @@ def _check_rest_is_empty(path: Path, data: bytes, offset: int, *, is_last: bool)
     rest_bytes = len(data.rstrip(b"\0")) - offset
     if rest_bytes <= 0:
         return 0
-    _refuse_damage(path, data, offset, "records missing", is_last=is_last)
+    _refuse_damage(path, _add_last_hole(path, data), offset, "records missing", is_last=is_last)
     return rest_bytes
 
 

@@ -256,6 +256,53 @@ def test_writing_goes_on_after_a_repair(tmp_path: Path) -> None:
     assert [e.term for e in read(tmp_path / "wal").entries] == [1, 1, 9]
 
 
+# ---- holes -----------------------------------------------------------------------------
+
+
+def _store_no_zeros(directory: Path) -> None:
+    """As ZFS with compression does, and ``cp --sparse=always``."""
+    for path in directory.glob("*.wal"):
+        data = path.read_bytes()
+        path.write_bytes(data.rstrip(b"\0"))
+        os.truncate(path, len(data))
+
+
+@pytest.mark.parametrize("count", [1, 5])
+def test_a_value_may_end_in_a_hole(tmp_path: Path, count: int) -> None:
+    value = b"v" + bytes(3 * SEGMENT_BYTES)
+    entries = [Entry(Term(1), Index(i + 1), EntryKind.COMMANDS, value) for i in range(count)]
+    wal = Wal.create(tmp_path / "wal", METADATA, segment_bytes=8 * SEGMENT_BYTES)
+    for one in entries:
+        wal.write([persist(one)])
+        wal.sync()
+    wal.close()
+    _store_no_zeros(tmp_path / "wal")
+    contents = read(tmp_path / "wal")
+    assert (contents.entries, contents.repaired_bytes) == (entries, 0)
+
+
+def test_a_vote_may_end_in_a_hole(tmp_path: Path) -> None:
+    vote = HardState(Term(2), MemberId(3), Index(1))
+    for size in range(SEGMENT_BYTES - 260, SEGMENT_BYTES - 160):
+        directory = tmp_path / str(size)
+        make(directory, persist(entry(1, size=size)), persist(hard_state=vote))
+        _store_no_zeros(directory)
+        assert read(directory).hard_state == vote
+
+
+def test_a_record_that_ends_in_a_hole_shows_that_others_are_missing(tmp_path: Path) -> None:
+    wal = Wal.create(tmp_path / "wal", METADATA, segment_bytes=8 * SEGMENT_BYTES)
+    begin = os.lseek(wal._descriptor, 0, os.SEEK_CUR)
+    for one in (entry(1), Entry(Term(1), Index(2), EntryKind.COMMANDS, bytes(SEGMENT_BYTES))):
+        wal.write([persist(one)])
+        wal.sync()
+    os.pwrite(wal._descriptor, bytes(PREFIX_BYTES), begin)
+    wal.close()
+    _store_no_zeros(tmp_path / "wal")
+    with pytest.raises(Corruption, match="records missing"):
+        read(tmp_path / "wal")
+
+
 # ---- damage ----------------------------------------------------------------------------
 
 
