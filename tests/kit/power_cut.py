@@ -365,7 +365,7 @@ def rename_in(names: dict[str, File | None], change: NameChange) -> None:
 
 
 def write_sparse(path: Path, content: Content) -> None:
-    """Write a file whose zeros at the end take no space."""
+    """Write a file whose zeros at the end take no space, written ones too, as on ZFS."""
     with path.open("wb") as file:
-        file.write(content.data)
+        file.write(content.data.rstrip(b"\0"))
         file.truncate(content.size)

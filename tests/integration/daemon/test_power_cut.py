@@ -101,7 +101,8 @@ class TwoLives(Recorded):
         with Client([url]) as client:
             for number in range(first, end):
                 key, value = b"k%02d" % chance.randrange(40), b"%d" % number
-                value += b"-" * chance.choice((0, 0, 0, 10, 100, 3000, 40_000))
+                padding = b"-" if number % 2 else b"\0"
+                value += padding * chance.choice((0, 0, 0, 10, 100, 3000, 40_000))
                 client.put(key, value)
                 self.acknowledged.append((time.time(), key, value))
 
