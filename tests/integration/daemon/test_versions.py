@@ -11,7 +11,7 @@ from pathlib import Path
 
 from kvclient import Client
 from raftkv.replica.members.levels import USUAL_LEVEL
-from tests.kit.servers import SOURCES, Cluster, Process
+from tests.kit.servers import SOURCES, Cluster, Process, free_ports
 from tests.kit.waiting import wait_for
 
 FIXTURES = Path(__file__).resolve().parents[2] / "fixtures"
@@ -100,3 +100,33 @@ def test_the_first_release_is_upgraded_and_taken_back(tmp_path: Path) -> None:
         for member in (first, third):
             upgrade(cluster, member)
         write_and_compare(cluster, values)
+
+
+def join(cluster: Cluster, name: str, sources: str) -> Process:
+    client_url, peer_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    with cluster.client() as client:
+        client.member_add(peer_url, is_learner=False)
+    peers = {member.name: member.peer_url for member in cluster.members} | {name: peer_url}
+    member = cluster.add_member(name, client_url, peer_url, peers)
+    member.arguments.append("--initial-cluster-state=existing")
+    member.sources = sources
+    member.start()
+    cluster.wait_healthy()
+    return member
+
+
+def test_a_member_joins_the_first_release_under_a_leader_that_is_no_founder(
+    tmp_path: Path,
+) -> None:
+    """The beginning of the log lacks that leader, which does not say where it can be reached."""
+    released = unpack("daemon-0.1.0.tar.xz", tmp_path / "released")
+    with Cluster("raftkv", tmp_path, sources=released) as cluster:
+        with cluster.client() as client:
+            for _ in range(4):
+                client.put(b"large", b"v" * (1 << 20))
+        second = join(cluster, "second", released)
+        with cluster.client([second.client_url]) as client:
+            wait_for(lambda: not client.status().is_learner, 20, "it votes")
+        cluster.lead(second)
+        join(cluster, "third", SOURCES)
+        write_and_compare(cluster, {})

@@ -87,7 +87,7 @@ class Peers:
         known: Sequence[Member],
         context: ssl.SSLContext | None,
     ) -> None:
-        """``known``: the members of the flags, until the log has a membership."""
+        """``known``: the members at a join; the beginning of the log may lack some."""
         self.cluster_id = owner.cluster_id
         self.member_id = owner.member_id
         self.figures = owner.figures
@@ -129,7 +129,8 @@ class Peers:
         A member that was away may not know its leader, or only a former address of it. It learns of
         both from the log, but it has to answer the leader first.
         """
-        members = dict(self.membership.members) or dict(self._known)
+        members = {i: m for i, m in self._known.items() if not self.is_removed(i)}
+        members.update(self.membership.members)
         self._told = {i: urls for i, urls in self._told.items() if not self.is_removed(i)}
         wanted = {i: m.peer_urls for i, m in members.items()}
         for member_id, told in self._told.items():
