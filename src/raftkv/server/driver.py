@@ -382,7 +382,7 @@ class Driver:
                 "its files are kept; remove it, add it again with an empty directory", 1
             )  # fmt: skip
         if effects.removed:
-            self.stop("this member was removed from the cluster", 0)
+            self.peers.leave()
         return follow
 
     def _trim(self, index: Index, needed_after: Index | None) -> None:

@@ -35,7 +35,7 @@ from raftkv.replica.codecs.peer_messages import FrameReader, PeerProtocolError, 
 from raftkv.replica.members.levels import FIRST_LEVEL, LEVEL
 from raftkv.server.peers.held_commit import HELD_S, HeldCommit
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
-from raftkv.server.trust.guard import Guard
+from raftkv.server.trust.guard import Guard, certificate_names
 from raftkv.values import ClusterId, Member, MemberId, Membership
 
 MAGIC: Final = b"RKVPEER1\n"
@@ -263,6 +263,11 @@ class PeerLink(asyncio.Protocol):
     def _list_own_urls(self) -> tuple[str, ...]:
         own = self._host.peer_member(self._host.member_id)
         return own.peer_urls[:URLS_MAX] if own is not None else ()
+
+    def connect_anew(self) -> None:
+        """End a connection that stands, so that the peer judges our introduction again."""
+        if self._transport is not None and self._is_accepted:
+            self._transport.close()
 
     def follow_own_urls(self) -> None:
         """Connect anew if we have a URL that the peer was not told: only an introduction names it.
@@ -654,14 +659,6 @@ def is_refusal(error: BaseException) -> bool:
         return True
     numbers = re.findall(r"\[Errno (\d+)\]", str(error))
     return bool(numbers) and all(int(number) == errno.ECONNREFUSED for number in numbers)
-
-
-def certificate_names(certificate: dict[str, Any]) -> frozenset[str]:
-    """Common name, DNS names and addresses of a certificate as ``ssl`` presents it."""
-    names = {value for kind, value in certificate.get("subjectAltName", ())}
-    for rdn in certificate.get("subject", ()):
-        names.update(value for key, value in rdn if key == "commonName")
-    return frozenset(names)
 
 
 def _read_level(line: dict[str, Any]) -> int:

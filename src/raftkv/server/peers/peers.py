@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import ssl
 import time
 from collections import defaultdict
@@ -39,6 +40,8 @@ FAR_S: Final = 0.01
 DISTANCE_SAMPLES: Final = 8
 _QUESTIONS: Final = frozenset({Forward, ReadIndex, LeaseAsk, TransferRequest})
 """What a member sends because one of its clients waits."""
+_REMOVED: Final = "this member was removed from the cluster"
+_LOG: Final = logging.getLogger("raftkv.peers")
 
 
 class PeersOwner(Protocol):
@@ -185,6 +188,28 @@ class Peers:
         if min(levels.values(), default=LEADER_TIMES) >= LEADER_TIMES:
             time_now = LeaderTime(self.term, now_ms)
             self.send([(i, time_now) for i in levels])
+
+    def leave(self) -> None:
+        """This member has applied its removal: it ends, unless its vote may be needed once more.
+
+        A voter that is left alone may crash before its disk has the commit, or never hear of it. Then it
+        counts two voters, and without this one it would never lead again.
+        """
+        if len(self.membership.voters) > 1:
+            self._owner.stop(_REMOVED, 0)
+            return
+        _LOG.warning("%s: it ends when the last voter confirms that", _REMOVED)
+        self._ask_about_removal()
+
+    def _ask_about_removal(self) -> None:
+        """Only a new connection is refused. The wait leaves that voter time for its sync."""
+
+        def ask() -> None:
+            for link in self._links.values():
+                link.connect_anew()
+            self._ask_about_removal()
+
+        self._owner.loop.call_later(self._owner.config.election_ms / 1000, ask)
 
     def close(self) -> None:
         """Close every link, and stop snapshots on their way."""

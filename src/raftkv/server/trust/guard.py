@@ -113,6 +113,14 @@ def common_name_of(certificate: Mapping[str, Any], whose: str = "subject") -> st
     return names[-1] if names else ""
 
 
+def certificate_names(certificate: dict[str, Any]) -> frozenset[str]:
+    """Common name, DNS names and addresses of a certificate as ``ssl`` presents it."""
+    names = {value for kind, value in certificate.get("subjectAltName", ())}
+    for rdn in certificate.get("subject", ()):
+        names.update(value for key, value in rdn if key == "commonName")
+    return frozenset(names)
+
+
 def _is_valid_for(certificate: dict[str, Any], hosts: Collection[str]) -> bool:
     """Whether one of these hosts could show the certificate, as browsers see it."""
     names = [row for row in certificate.get("subjectAltName", ()) if row[0] != "URI"]
