@@ -10,7 +10,7 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -193,36 +193,66 @@ def test_a_user_gets_all_keys_where_auth_has_never_been_on(started: Started) -> 
         assert len(client.role_get("all-keys")) == 1
 
 
-def test_restored_data_that_had_no_users_serves_nobody_without_rights(
-    started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def save_snapshot(started: Started, tmp_path: Path) -> Path:
     admin, wanted = started
-    paths, source = Paths(charm=ROOT, root=tmp_path), tmp_path / "snapshot.db"
+    source = tmp_path / "snapshot.db"
     with source.open("wb") as file:
         admin.save_snapshot(wanted.client_url, file.write)
+    return source
+
+
+def restore_snapshot(
+    started: Started, source: Path, tmp_path: Path, access: Access | None = None
+) -> tuple[restoring.Machine, int]:
+    """Prepare a restore of a snapshot; return the machine, and the restored revision."""
+    admin, wanted = started
+    paths = Paths(charm=ROOT, root=tmp_path)
     memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
     data = DataDirectory(paths, memory)
     machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
     options = RestoreOptions(
-        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True,
-        access=Access(is_enabled=True, users=(UserSpec("alice", "all-keys"),)),
-    )  # fmt: skip
-    restoring.prepare_restore(machine, wanted, None, options)
+        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True, access=access
+    )
+    return machine, restoring.prepare_restore(machine, wanted, None, options).revision
+
+
+def ask_restored_as_stranger(
+    started: Started,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    access: Access,
+    ask: Callable[[Client], object],
+) -> list[object]:
+    """Return what a client without a user finds out from the restored data."""
+    admin, wanted = started
+    machine, _ = restore_snapshot(started, save_snapshot(started, tmp_path), tmp_path, access)
     stranger = issue_leaf(
         wanted.authorities.client, "bob", (), dt.datetime.now(dt.timezone.utc), serves=False
     )
     (tmp_path / "bob.pem").write_text(stranger.certificate + stranger.key)
     tls = ClientTLS(admin.tls.ca_file, *[str(tmp_path / "bob.pem")] * 2)
-    refusals: list[str] = []
+    seen: list[object] = []
 
     def look(_: restoring.Machine, url: str, __: Access | None) -> str:
-        with Client([url], tls=tls) as client, pytest.raises(RequestError) as refusal:
-            client.get(b"a")
-        refusals.append(refusal.value.message)
+        with Client([url], tls=tls) as client:
+            seen.append(ask(client))
         return ""
 
     monkeypatch.setattr(restoring, "_keep_access", look)
-    restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
+    restoring.prove(machine, restoring.name_fresh(machine.data.choose_home(None), "r1"), wanted)
+    return seen
+
+
+def test_restored_data_that_had_no_users_serves_nobody_without_rights(
+    started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_refusal(client: Client) -> str:
+        with pytest.raises(RequestError) as refusal:
+            client.get(b"a")
+        return refusal.value.message
+
+    access = Access(is_enabled=True, users=(UserSpec("alice", "all-keys"),))
+    refusals = ask_restored_as_stranger(started, tmp_path, monkeypatch, access, read_refusal)
     assert refusals == ["etcdserver: permission denied"]
 
 
@@ -232,31 +262,10 @@ def test_restored_data_has_auth_off_where_the_options_have_none(
     """In plain http it would let nobody in, and a unit that leaves does not restart to change that."""
     admin, wanted = started
     admin.keep_access([wanted.client_url], Access(is_enabled=True, users=()))
-    paths, source = Paths(charm=ROOT, root=tmp_path), tmp_path / "snapshot.db"
-    with source.open("wb") as file:
-        admin.save_snapshot(wanted.client_url, file.write)
-    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
-    data = DataDirectory(paths, memory)
-    machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
-    options = RestoreOptions(
-        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True,
-        access=Access(is_enabled=False, users=()),
-    )  # fmt: skip
-    restoring.prepare_restore(machine, wanted, None, options)
-    stranger = issue_leaf(
-        wanted.authorities.client, "bob", (), dt.datetime.now(dt.timezone.utc), serves=False
+    access = Access(is_enabled=False, users=())
+    seen = ask_restored_as_stranger(
+        started, tmp_path, monkeypatch, access, lambda client: client.get(b"missing")
     )
-    (tmp_path / "bob.pem").write_text(stranger.certificate + stranger.key)
-    tls = ClientTLS(admin.tls.ca_file, *[str(tmp_path / "bob.pem")] * 2)
-    seen: list[bytes | None] = []
-
-    def look(_: restoring.Machine, url: str, __: Access | None) -> str:
-        with Client([url], tls=tls) as client:
-            seen.append(client.get(b"missing"))
-        return ""
-
-    monkeypatch.setattr(restoring, "_keep_access", look)
-    restoring.prove(machine, restoring.name_fresh(data.choose_home(None), "r1"), wanted)
     assert seen == [None]
 
 
@@ -265,23 +274,16 @@ def test_a_snapshot_is_tried_whatever_the_related_authority_has_signed(
 ) -> None:
     """Authorities of companies leave loopback out of their certificates."""
     admin, wanted = started
-    paths, source = Paths(charm=ROOT, root=tmp_path), tmp_path / "snapshot.db"
-    with source.open("wb") as file:
-        admin.save_snapshot(wanted.client_url, file.write)
+    source = save_snapshot(started, tmp_path)
     now = dt.datetime.now(dt.timezone.utc)
     theirs = make_authority("theirs", now)
     leaf = issue_leaf(theirs, "etcd0", ["192.0.2.1"], now, serves=True)
     related = ServerMaterial(leaf.certificate, leaf.key, theirs.certificate)
     bundle = theirs.certificate + wanted.server_bundle
     wanted = dataclasses.replace(wanted, related_server=related, server_bundle=bundle)
-    assert KeyFiles(paths).write(wanted, now) == theirs.certificate
-    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
-    data = DataDirectory(paths, memory)
-    machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
-    options = RestoreOptions(
-        "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True
-    )
-    assert restoring.prepare_restore(machine, wanted, None, options).revision
+    assert KeyFiles(Paths(charm=ROOT, root=tmp_path)).write(wanted, now) == theirs.certificate
+    _, revision = restore_snapshot((admin, wanted), source, tmp_path)
+    assert revision
 
 
 def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: Started) -> None:
