@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
@@ -119,34 +118,6 @@ def test_a_lease_that_was_closed_is_lost_to_whoever_else_looks_at_it(cluster: Cl
         lease.close()
         assert lease.is_lost
     asyncio.run(close())
-
-
-class OwnError(BaseException):
-    """Like ``KeyboardInterrupt``, which would end the tests."""
-
-
-@pytest.mark.parametrize("delay_ms", [0.05, 0.2, 0.5, 1, 2])
-def test_a_release_is_interrupted(cluster: Cluster, delay_ms: float) -> None:
-    def interrupt(*_: object) -> None:
-        raise OwnError
-
-    def insist(release: Callable[[], None]) -> None:
-        try:
-            signal.setitimer(signal.ITIMER_REAL, delay_ms / 1000)
-            release()
-            threading.Event().wait(1)
-        except OwnError:
-            release()  # if it had not begun
-
-    former = signal.signal(signal.SIGALRM, interrupt)
-    try:
-        with cluster.client() as client:
-            lock = Lock(client, f"interrupted-{delay_ms}", TTL_S)
-            lock.acquire()
-            insist(lock.release)
-            assert is_free(client, f"interrupted-{delay_ms}")
-    finally:
-        signal.signal(signal.SIGALRM, former)
 
 
 def test_a_lease_that_no_thread_can_keep_ends(

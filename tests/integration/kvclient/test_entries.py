@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
@@ -145,27 +144,6 @@ def test_another_task_ends_a_watch(cluster: Cluster) -> None:
             assert await asyncio.wait_for(following, 20) == []
 
     asyncio.run(story())
-
-
-def test_a_watch_goes_on_after_an_interrupt(cluster: Cluster) -> None:
-    """As in a shell: Ctrl-C, and later the next look."""
-
-    def interrupt(*_: object) -> None:
-        raise KeyboardInterrupt
-
-    former = signal.signal(signal.SIGALRM, interrupt)
-    try:
-        with cluster.client() as client, client.watch_key("interrupted") as changes:
-            seen = []
-            for number in range(10):
-                signal.setitimer(signal.ITIMER_REAL, 0.02)
-                with pytest.raises(KeyboardInterrupt):
-                    next(changes)
-                client.put("interrupted", str(number))
-                seen.append(next(changes).value)
-            assert seen == [b"%d" % number for number in range(10)]
-    finally:
-        signal.signal(signal.SIGALRM, former)
 
 
 def test_a_lock_and_a_watch_in_one_line(cluster: Cluster) -> None:

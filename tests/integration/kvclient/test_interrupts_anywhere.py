@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import gc
+import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from kvclient import Change, Client, KeptLease, Lock, following, locks, put, watches
+from kvclient.connections import connection, idle_connections, session
 from kvclient.coordination import blocks, exits, flags, forks, kept_lease, thread_turns
 from tests.kit.interrupts import interrupt_everywhere
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
-# Who is interrupted while a socket is made leaves it to the garbage collector.
+# Who is interrupted while a socket is made or handed over leaves it to the garbage collector.
 pytestmark = pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 
 
@@ -59,6 +61,19 @@ def test_a_lock_goes_to_the_next_one(client: Client, way: str) -> None:
     assert number > 20
 
 
+def test_a_release_leaves_the_lock_free(client: Client) -> None:
+    lock = Lock(client, "released", 60)
+    lock.acquire()
+    number = 0
+    for number in interrupt_everywhere(
+        lock.release, locks, kept_lease, session, idle_connections, connection
+    ):
+        lock.release()  # if it had not begun
+        wait_for(lambda: not client.get_prefix("released/"), PATIENT_S, f"moment {number}")
+        lock.acquire()
+    assert number > 20
+
+
 def test_a_lease_ends_with_its_block(client: Client) -> None:
     """Also while the program goes on and still has the object."""
     leases: list[KeptLease] = []
@@ -100,3 +115,24 @@ def test_each_change_is_seen_once(client: Client) -> None:
         changes = client.watch_prefix("changes/", revision)
     changes.close()
     assert number > 20
+
+
+def test_a_watch_goes_on_after_a_signal(client: Client) -> None:
+    """As in a shell: Ctrl-C while it waits, and later the next look."""
+
+    def look() -> None:
+        signal.setitimer(signal.ITIMER_REAL, 0.02)
+        next(changes)
+
+    former = signal.signal(signal.SIGALRM, signal.default_int_handler)
+    try:
+        with client.watch_key("interrupted") as changes:
+            seen = []
+            for number in range(10):
+                with pytest.raises(KeyboardInterrupt):
+                    look()
+                client.put("interrupted", str(number))
+                seen.append(next(changes).value)
+            assert seen == [b"%d" % number for number in range(10)]
+    finally:
+        signal.signal(signal.SIGALRM, former)
