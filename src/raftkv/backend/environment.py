@@ -156,9 +156,20 @@ class Environment:
             with contextlib.suppress(lmdb.Error):
                 write.abort()
         text = f"backend {action} failed: {error}"
-        if self._is_want_of_space(error):
-            return NoSpaceError(f"no room on the disk of {self.directory}: {text}")
-        return StorageError(text)
+        if not self._is_want_of_space(error):
+            return StorageError(text)
+        text = f"no room on the disk of {self.directory}: {text}"
+        if self._has_panicked():
+            return StorageError(f"{text}; free space there, and start the member again")
+        return NoSpaceError(text)
+
+    def _has_panicked(self) -> bool:
+        """Whether the meta page was refused, as on a full btrfs: LMDB then has to be opened anew."""
+        try:
+            self._env.begin().abort()
+        except lmdb.Error as error:
+            return isinstance(error, lmdb.PanicError)
+        return False
 
     def _is_want_of_space(self, error: lmdb.Error) -> bool:
         """Whether the disk is full, rather than broken.

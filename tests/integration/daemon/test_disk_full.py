@@ -77,43 +77,54 @@ def has_no_room_for_copy(disk: Path, client: Client) -> bool:
     return False
 
 
+@contextlib.contextmanager
+def restart_on_btrfs(kind: str, member: Process, filler: Path) -> Iterator[None]:
+    """A full btrfs may refuse a sync, a meta page or a start: the member exits and says why."""
+    try:
+        yield
+    except (AssertionError, KvClientError):
+        if kind != "btrfs":
+            raise
+        wait_for(partial(has_ended, member), 5, "only an exit explains that")
+        assert "No space left on device" in member.log.read_text().splitlines()[-1]
+        filler.unlink(missing_ok=True)
+        member.start()  # as its supervisor does every two seconds
+        wait_for(lambda: is_healthy(member.client_url), 20, "it has started")
+
+
 @pytest.mark.parametrize("kind", FILE_SYSTEMS)
 def test_a_single_member_waits_for_space_and_goes_on(tmp_path: Path, kind: str) -> None:
-    acknowledged: dict[bytes, bytes] = {}
-    with small_disk(tmp_path / "m0", kind) as disk, Cluster("raftkv", tmp_path) as cluster:
-        member = cluster.members[0]
-        with cluster.client() as client:
-            for number in range(50):
-                client.put(b"k%05d" % number, b"before")
-                acknowledged[b"k%05d" % number] = b"before"
-            filler = fill(disk)
-            message = write_until_refused(client, acknowledged)
-            assert "space" in message
-            assert member.process is not None
-            assert member.process.poll() is None, "a full disk does not end the member"
+    acknowledged = {b"k%05d" % number: b"before" for number in range(50)}
+    with (
+        small_disk(tmp_path / "m0", kind) as disk,
+        Cluster("raftkv", tmp_path) as cluster,
+        cluster.client() as client,
+    ):
+        member, filler = cluster.members[0], disk / "filler"
+
+        def check_when(condition: Callable[[], bool], what: str) -> None:
+            wait_for(lambda: has_ended(member) or condition(), 60, what)
             check_all(client, acknowledged)
-            client.delete(b"k00000")
-            del acknowledged[b"k00000"]
+
+        for key, value in {**acknowledged, b"deleted": b""}.items():
+            client.put(key, value)
+        with restart_on_btrfs(kind, member, filler):
+            fill(disk)
+            assert "space" in write_until_refused(client, acknowledged)
+            check_all(client, acknowledged)
+            client.delete(b"deleted")
             filler.unlink()
-            wait_for(lambda: is_written(client), 20, "writes are served again, without a restart")
-            check_all(client, acknowledged)
-            filler = fill(disk)
+            check_when(partial(is_written, client), "writes are served again, without a restart")
+            fill(disk)
             write_until_refused(client, acknowledged)
-            wait_for(lambda: has_no_room_for_copy(disk, client), 60, "a copy is refused")
-            check_all(client, acknowledged)
+            check_when(partial(has_no_room_for_copy, disk, client), "a copy is refused")
         member.kill()
         member.start()
-        wait_for(lambda: is_healthy(member.client_url) or has_ended(member), 20, "it has started")
-        if has_ended(member):
-            assert kind == "btrfs", "only where nothing can be written over in place"
-            assert "No space left on device" in (tmp_path / "m0.log").read_text()
-            filler.unlink()
-            member.start()  # as its supervisor does every two seconds
-            wait_for(lambda: is_healthy(member.client_url), 20, "it has started")
-        with cluster.client() as client:
-            check_all(client, acknowledged)
+        with restart_on_btrfs(kind, member, filler):
+            check_when(partial(is_healthy, member.client_url), "it has started")
             filler.unlink(missing_ok=True)
-            wait_for(lambda: is_written(client), 20, "and serves writes once there is space")
+            check_when(partial(is_written, client), "it serves writes once there is space")
+        check_all(client, acknowledged)
 
 
 def test_a_defragmentation_ends_the_want_of_space(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import lmdb
 import pytest
@@ -95,6 +96,19 @@ def test_a_store_is_full_only_when_a_write_was_refused(
         monkeypatch.setattr(os, "fdatasync", fail_with(errno.ENOSPC))
     assert type(environment._give_up("commit", error)) is expected
     environment.close()
+
+
+def test_a_refused_meta_page_names_the_full_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    environment = Environment(tmp_path / "store")
+    panicked = Mock(**{"begin.side_effect": lmdb.PanicError("mdb_txn_begin")})
+    with monkeypatch.context() as patch:
+        patch.setattr(environment, "_env", panicked)
+        error = environment._give_up("commit", lmdb.DiskError("mdb_txn_commit"))
+    environment.close()
+    assert type(error) is StorageError, "the rows cannot be written again"
+    assert f"no room on the disk of {tmp_path}" in str(error)
 
 
 def test_a_write_that_comes_short_is_repeated_once(tmp_path: Path) -> None:
