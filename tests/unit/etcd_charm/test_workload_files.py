@@ -216,6 +216,16 @@ def test_data_moves_to_storage_that_comes_later_and_the_copy_stays_until_it_is_d
     assert memory.load().former_home == ""
 
 
+def test_a_move_makes_no_hole_of_zeros(paths, tmp_path):
+    data = DataDirectory(paths, MemoryFile(paths.memory))
+    (data.create("token", None) / "wal").write_bytes(b"log" + bytes(1 << 20))
+    late = tmp_path / "storage"
+    late.mkdir()
+    data.move(late)
+    with (late / "data/wal").open("rb") as file:
+        assert os.lseek(file.fileno(), 0, os.SEEK_HOLE) > 1 << 20
+
+
 def test_storage_that_holds_something_is_not_overwritten(paths, tmp_path):
     data = DataDirectory(paths, MemoryFile(paths.memory))
     (data.create("token", None) / "wal").touch()

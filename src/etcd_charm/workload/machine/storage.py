@@ -126,8 +126,10 @@ class DataDirectory:
         """
         home = Path(self._memory.load().home)
         fresh = target / COPY
+        # No holes: room that the engine has allocated stays its own, and an attached engine of
+        # an older release loses a record of the log that ends in one.
         host.run_program(
-            ["cp", "-a", "--sparse=always", str(home / DATA), str(fresh)], timeout_s=MOVE_TIMEOUT_S
+            ["cp", "-a", "--sparse=never", str(home / DATA), str(fresh)], timeout_s=MOVE_TIMEOUT_S
         )
         host.run_program(["sync", "-f", str(fresh)])
         if _hash_tree(home / DATA) != _hash_tree(fresh):
