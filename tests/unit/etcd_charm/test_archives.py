@@ -256,6 +256,19 @@ def test_a_snapshot_needs_no_damaged_changes_that_it_has_itself(store, tmp_path,
     assert list_spans(tmp_path) == [Span(21, 30)]
 
 
+def test_a_segment_that_the_snapshot_does_not_need_is_downloaded_once(store, tmp_path):
+    archive, read_all, asked = ArchiveStore(store, "app"), store.read_all, []
+
+    def note(names):
+        asked.extend(names)
+        return read_all(names)
+
+    store.read_all = note
+    archive.fetch(archive.list_restorable()[0], tmp_path)
+    assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
+    assert asked == [f"app/changes/1/{name_segment(*span)}" for span in list_spans(tmp_path)]
+
+
 def test_changes_that_had_another_key_for_a_while_are_not_restorable(store):
     """So it is after a snapshot with an older key was verified."""
     archive = ArchiveStore(store, "app", KEY)

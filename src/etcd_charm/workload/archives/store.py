@@ -7,8 +7,8 @@ can be restored without a look into any object. No object is ever moved.
 
 import math
 import os
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
@@ -76,10 +76,8 @@ def _is_state_at(base: Base, second: int, changes: Path) -> bool:
     if span is None or base.made_at >= format_time(second):
         return False
     name = name_segment(*span)
-    try:
+    with _naming(name):
         moments = decode_segment((changes / name).read_bytes()).moments
-    except SegmentError as error:
-        raise NeedsOperator(f"{name} {error}") from error
     first = next(moment for moment in moments if moment.revision > base.revision)
     return first.second >= second and not first.is_late
 
@@ -247,11 +245,11 @@ class ArchiveStore:
             if span.first <= own.last and own.first <= span.last
         )
         for own, span, name in pairs:
-            ((_, data),) = self._objects.read_all((name,))
             both = Span(max(own.first, span.first), min(own.last, span.last))
-            with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
-                ours = _read_changes((folder / name_segment(*own)).read_bytes(), both)
-                return ours != _read_changes(self._open(name, data), both)
+            with suppress(SegmentError):
+                if theirs := self._read_segment(name):
+                    ours = decode_segment((folder / name_segment(*own)).read_bytes())
+                    return _list_rows(ours, both) != _list_rows(theirs, both)
         return False
 
     def list_restorable(self, kept: int = 0, present: Present = UNKNOWN) -> list[Restorable]:
@@ -288,21 +286,20 @@ class ArchiveStore:
     def has_key(self, found: Restorable) -> bool:
         """Whether the key opens a snapshot and all changes after it: it may have been another in between."""
         self._opened.intersection_update(found.segments.values())
-        return self._opens((found.base.snapshot_id,)) and self._opens(reversed(_name_later(found)))
+        return not self._find_closed(found)
 
     def cut_to_key(self, found: Restorable) -> Restorable:
         """Return it up to the first changes with another key; without any if its snapshot has one."""
-        if not self._opens((found.base.snapshot_id,)):
+        closed = self._find_closed(found)
+        if closed == found.base.snapshot_id:
             return replace(found, chain=())
-        closed = self._find_closed(_name_later(found))
         chain = takewhile(lambda span: found.segments[span] != closed, found.chain)
         return replace(found, chain=tuple(chain))
 
-    def _opens(self, names: Iterable[str]) -> bool:
-        return not self._find_closed(names)
-
-    def _find_closed(self, names: Iterable[str]) -> str:
-        """Return the first object that has another key; empty if none has."""
+    def _find_closed(self, found: Restorable) -> str:
+        """Return the first of a snapshot and its later changes that has another key; empty if none."""
+        later = (found.segments[span] for span in found.chain if span.last > found.base.revision)
+        names = (found.base.snapshot_id, *later)
         asked = [name for name in names if name.endswith(ENCRYPTED) and name not in self._opened]
         for name, start in self._objects.read_all(asked, encryption.HEADER_BYTES):
             if encryption.has_another_key(start, self._key):
@@ -358,13 +355,11 @@ class ArchiveStore:
             chain = find_chain(segments, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             lasts = {segments[span]: span.last for span in chain}
+            has_spare = not reached and any(s.first <= found.base.revision + 1 for s in chain[1:])
             try:
-                is_spare = not reached and any(
-                    s.first <= found.base.revision + 1 for s in chain[1:]
-                )
-                if is_spare and self._read_segment(names[0]) is None:
-                    del names[0]  # the snapshot and the next one have its changes
                 for name, data in self._objects.read_all(names):
+                    if has_spare and name == names[0] and not self._decode(name, data):
+                        continue  # the snapshot and the next one have its changes
                     try:
                         header, opened = _cut(name, self._open(name, data), lasts[name])
                     except NeedsOperator as need:
@@ -388,12 +383,16 @@ class ArchiveStore:
             raise _end_at(found, end, f"the bucket lacks revisions {end + 1} to {min(after) - 1}")
 
     def _read_segment(self, name: str) -> Segment | None:
-        """Return a segment; nothing if it is damaged, or has another key.
+        """Return a segment of the bucket, as `_decode` does.
 
         Raises:
             NeedsOperator: it is not there, or the bucket does not answer.
         """
         ((_, data),) = self._objects.read_all((name,))
+        return self._decode(name, data)
+
+    def _decode(self, name: str, data: bytes) -> Segment | None:
+        """Return a segment; nothing if it is damaged, or has another key."""
         with suppress(NeedsOperator, SegmentError):
             return decode_segment(self._open(name, data))
         return None
@@ -403,10 +402,8 @@ class ArchiveStore:
             return data
         if not self._key:
             raise NeedsOperator(f"{name} is encrypted: set the option snapshot-key to its secret")
-        try:
+        with _naming(name):
             return b"".join(encryption.decrypt((data,), self._key))
-        except encryption.DecryptionError as error:
-            raise NeedsOperator(f"{name} {error}") from error
 
     def drop_outdated(self, present: str, kept: int) -> None:
         """Delete the changes that none of the newest so many snapshots needs.
@@ -427,17 +424,20 @@ class ArchiveStore:
         Raises:
             NeedsOperator: the bucket does not answer.
         """
-        segments = self.list_segments(history)
-        names = [name for span, name in segments.items() if span.last == revision]
-        for name, data in self._objects.read_all(names):
-            with suppress(NeedsOperator, SegmentError):  # of another key, or damaged
-                return _read_changes(self._open(name, data), Span(revision, revision))
+        for span, name in self.list_segments(history).items():
+            with suppress(SegmentError):
+                if span.last == revision and (segment := self._read_segment(name)):
+                    return _list_rows(segment, Span(revision, revision))
         return []
 
 
-def _name_later(found: Restorable) -> list[str]:
-    """Return the segments with changes after the snapshot, in their order."""
-    return [found.segments[span] for span in found.chain if span.last > found.base.revision]
+@contextmanager
+def _naming(name: str) -> Iterator[None]:
+    """Tell the operator which segment is damaged, or has another key."""
+    try:
+        yield
+    except (SegmentError, encryption.DecryptionError) as error:
+        raise NeedsOperator(f"{name} {error}") from error
 
 
 def _end_at(found: Restorable, revision: int, reason: str) -> NeedsOperator:
@@ -451,12 +451,10 @@ def _end_at(found: Restorable, revision: int, reason: str) -> NeedsOperator:
 
 def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
     """Return a segment without the revisions after one: they are of another history."""
-    try:
+    with _naming(name):
         if decode_header(segment).last > last:
             segment = cut_segment(decode_segment(segment), last)
         return decode_header(segment), segment
-    except SegmentError as error:
-        raise NeedsOperator(f"{name} {error}") from error
 
 
 def _keep(folder: Path, header: Header, segment: bytes) -> None:
@@ -466,14 +464,11 @@ def _keep(folder: Path, header: Header, segment: bytes) -> None:
 
 def _find_last_seen(name: str, segment: bytes, second: int) -> int:
     """Return up to which revision all of a segment was seen by the end of a second; 0 if nothing was."""
-    try:
+    with _naming(name):
         moments = decode_segment(segment).moments
-    except SegmentError as error:
-        raise NeedsOperator(f"{name} {error}") from error
     seen = takewhile(lambda moment: moment.second <= second, moments)
     return max((moment.revision for moment in seen), default=0)
 
 
-def _read_changes(data: bytes, span: Span) -> list[Row]:
-    rows = decode_segment(data).rows()
-    return [row for row in rows if span.first <= revision_of(row) <= span.last]
+def _list_rows(segment: Segment, span: Span) -> list[Row]:
+    return [row for row in segment.rows() if span.first <= revision_of(row) <= span.last]
