@@ -4,6 +4,7 @@ Every call goes through the client API and has a deadline. What an engine does n
 with the engine's own words.
 """
 
+import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
@@ -17,6 +18,8 @@ from kvclient import Client, KvClientError, RequestError
 CALL_TIMEOUT_S = 10.0
 SLOW_TIMEOUT_S = 1800.0
 """Defragmenting or hashing gigabytes."""
+RETRY_NOTICE = re.compile(r"^.*\nRetrying for up to .*\n", re.MULTILINE)
+"""What raftkvctl tells someone who waits at a terminal: an error, and that it goes on."""
 
 
 class Upkeep(Maintenance):
@@ -114,10 +117,11 @@ class Upkeep(Maintenance):
         words += [f"--cacert={tls.ca_file}", f"--cert={tls.cert_file}", f"--key={tls.key_file}"]
         words += [f"--at={at}"] if at else [f"--since={since}"]
         try:
-            return host.run_program(words, environment={"ETCDCTL_API": "3"}).rstrip("\n")
+            text = host.run_program(words, environment={"ETCDCTL_API": "3"}, includes_stderr=True)
         except host.ProgramFailed as error:
             reason = str(error).rpartition("Error: ")[2]
             raise Retry(reason.replace("--since=", "since=").replace("--at=", "at=")) from error
+        return RETRY_NOTICE.sub("", text).rstrip("\n")
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
 

@@ -14,6 +14,7 @@ from etcd_charm.workload import cluster_view, upkeep
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine.paths import Paths
 from kvclient import Client
+from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for
@@ -84,6 +85,22 @@ def test_a_wrong_time_for_a_diagnosis_is_named_as_it_was_typed(tmp_path: Path, n
     care = upkeep.Upkeep(Admin(Paths(charm=tmp_path, root=tmp_path)), program)
     with pytest.raises(Retry, match=f"^{name}='noon' is no time"):
         care.diagnose(["http://127.0.0.1:1"], **{"since": "1h", "at": "", name: "noon"})
+
+
+def test_a_diagnosis_names_each_member_that_gave_no_record(tmp_path: Path) -> None:
+    program = Path(sys.executable).with_name("raftkvctl")
+    care = upkeep.Upkeep(Admin(Paths(charm=tmp_path, root=tmp_path)), program)
+    released = unpack("daemon-0.1.0.tar.xz", tmp_path / "released")
+    with Cluster("raftkv", tmp_path, size=3, sources=released) as cluster:
+        _, new, gone = cluster.members
+        upgrade(cluster, new)
+        gone.stop()
+        lines = care.diagnose([new.client_url], since="1h", at="").splitlines()
+    older, silent = sorted(lines[:2])
+    assert older == "m0 keeps no samples: it runs an earlier version"
+    assert silent.startswith("m2 does not answer: ")
+    assert lines[2:], "what the other one has noted"
+    assert not any("--command-timeout" in line for line in lines), "the action has no such flag"
 
 
 def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(

@@ -130,12 +130,10 @@ class MaintenanceActions:
             )
         since, at = read_text(event, "since"), read_text(event, "at")
         urls = list_urls(facts.view) if facts.view else []
-        if facts.view is None or not urls:
+        if not urls:
             raise ActionRefused("no member answers: see juju status")
         text = self.context.workload.maintenance.diagnose(urls, since=since or "24h", at=at)
-        silent = [one.name for one in facts.view.members if one.name and not one.is_reachable]
-        lines = [f"{name} does not answer" for name in silent]
-        event.set_results({"output": "\n".join((*lines, text))})
+        event.set_results({"output": text})
 
     def _debug(self, event: ops.ActionEvent) -> None:
         _, facts = self.context.observe()

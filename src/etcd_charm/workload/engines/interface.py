@@ -406,7 +406,7 @@ class Maintenance(Protocol):
         """Return the roles of those among the names that are users."""
 
     def diagnose(self, urls: Sequence[str], *, since: str, at: str) -> str:
-        """Return what was slow or unavailable, why, and what to do about it."""
+        """Return which members gave no record; then what was slow or unavailable, and the remedy."""
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
         """Return a hash over one member's data at a revision, 0 for the present one."""

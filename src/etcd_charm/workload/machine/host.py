@@ -148,8 +148,11 @@ def run_program(
     *,
     timeout_s: float = PROGRAM_TIMEOUT_S,
     environment: Mapping[str, str] | None = None,
+    includes_stderr: bool = False,
 ) -> str:
     """Run a program, with variables in addition to those of the hook, and return what it printed.
+
+    With ``includes_stderr`` its warnings come first.
 
     Raises:
         ProgramFailed: with the last of its errors.
@@ -168,7 +171,7 @@ def run_program(
     if done.returncode != 0:
         reason = _find_last_message(done.stderr) or _find_last_message(done.stdout)
         raise ProgramFailed(f"{arguments[0]} ended with {done.returncode}: {reason}")
-    return done.stdout
+    return done.stderr + done.stdout if includes_stderr else done.stdout
 
 
 def _find_last_message(text: str) -> str:
