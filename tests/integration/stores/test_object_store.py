@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from minio.commonconfig import ENABLED
+from minio.versioningconfig import VersioningConfig
 
 from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.workload.backups import object_store
@@ -94,6 +96,33 @@ def test_the_oldest_go_and_no_others(server: BucketServer, tmp_path: Path) -> No
     days = [entry.path.name[19:24] for entry in store.list_snapshots("test-etcd/scheduled")]
     assert days == ["02-04", "02-03", "02-02"]
     assert len(store.list_snapshots("test-etcd2")) == 4
+
+
+def test_what_is_deleted_in_a_bucket_with_versions_stays_as_a_former_version(
+    server: BucketServer, tmp_path: Path
+) -> None:
+    """The charm sees it no more; a lifecycle rule frees its space, which this server never does."""
+    store = ObjectStore(replace(make_bucket(server), name="versioned"))
+    with store._connect() as client:
+        client.make_bucket("versioned")
+        client.set_bucket_versioning("versioned", VersioningConfig(ENABLED))
+    paths = [tmp_path / f"etcd-snapshot-2026-02-0{day}-00.00.00.tar.gz" for day in (1, 2)]
+    for path in paths:
+        path.write_bytes(b"data")
+    old, new = (store.put(path, "app/scheduled") for path in paths)
+    segment = "app/changes/1/segment"
+    store.write(segment, b"changes")
+    store.remove([segment])
+    for _ in range(2):  # the second time adds no marker
+        store.keep_newest(new, 1)
+    assert [str(entry.path) for entry in store.list_snapshots("app")] == [new]
+    assert store.list_names("app/changes") == []
+    with store._connect() as client:
+        versions = list(client.list_objects("versioned", recursive=True, include_version=True))
+    kept = [(one.object_name, one.size) for one in versions if not one.is_delete_marker]
+    assert sorted(kept) == [(f"etcd/{segment}", 7), (f"etcd/{old}", 4), (f"etcd/{new}", 4)]
+    markers = [str(one.object_name) for one in versions if one.is_delete_marker]
+    assert sorted(markers) == [f"etcd/{segment}", f"etcd/{old}"]
 
 
 def list_unfinished(store: ObjectStore) -> list[Any]:
