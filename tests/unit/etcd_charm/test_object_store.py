@@ -390,9 +390,13 @@ class Store(Answers):
         self.do_GET()
 
 
+class Roomy(ThreadingHTTPServer):
+    request_queue_size = object_store.HEAD_READERS
+
+
 @contextmanager
-def counting():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Store) as server:
+def counting(answers: type[Store] = Store):
+    with Roomy(("127.0.0.1", 0), answers) as server:
         server.objects, server.callers, server.reads = {}, 0, 0
         threading.Thread(target=server.serve_forever, args=(0.02,)).start()
         endpoint = f"http://127.0.0.1:{server.server_address[1]}"
@@ -416,6 +420,25 @@ def test_many_reads_share_few_connections():
         server.callers = 0
         assert [name for name, _ in store.read_all(names)] == names
         assert 0 < server.callers <= object_store.READERS
+
+
+def test_the_first_bytes_of_many_objects_are_asked_for_at_once():
+    """`list-snapshots` asks each encrypted segment for its key."""
+    together = threading.Barrier(object_store.HEAD_READERS, timeout=30)
+
+    class Gathering(Store):
+        def do_GET(self):
+            if self.command == "GET":
+                together.wait()
+            super().do_GET()
+
+    names = [f"changes/1/{number}" for number in range(2 * together.parties)]
+    with counting(Gathering) as (server, store):
+        for name in names:
+            store.write(name, b"head")  # this store knows no ranges
+        server.callers = 0
+        assert list(store.read_all(names, 4)) == [(name, b"head") for name in names]
+        assert server.callers == together.parties
 
 
 def test_a_bucket_s_region_needs_no_right():

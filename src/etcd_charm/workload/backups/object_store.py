@@ -46,6 +46,8 @@ PART_BYTES: Final = 16 << 20
 """What is held in memory of an archive on its way."""
 READERS: Final = 8
 """Small objects that are read at a time; the answers' way is what takes long."""
+HEAD_READERS: Final = 32
+"""Objects whose first bytes are read at a time: these need no memory, and a week has a thousand."""
 CONNECT_S: Final = 10.0
 READ_S: Final = 120.0
 TRIES: Final = 3
@@ -240,7 +242,8 @@ class ObjectStore(SnapshotStore):
         Raises:
             NeedsOperator: one is not there.
         """
-        with self._connect() as client, ThreadPoolExecutor(READERS) as pool:
+        readers = HEAD_READERS if size_bytes else READERS
+        with self._connect() as client, ThreadPoolExecutor(readers) as pool:
 
             def read(name: str) -> tuple[str, bytes]:
                 try:
@@ -253,7 +256,7 @@ class ObjectStore(SnapshotStore):
                     return name, answer.read(size_bytes or None)
 
             waiting = iter(names)
-            while some := list(islice(waiting, READERS)):
+            while some := list(islice(waiting, readers)):
                 yield from pool.map(read, some)
 
     def remove(self, names: Iterable[str]) -> None:
@@ -332,7 +335,7 @@ class ObjectStore(SnapshotStore):
     def _make_pool(self, *, is_brief: bool) -> urllib3.PoolManager:
         connect_s, read_s = (GLANCE_S, GLANCE_S) if is_brief else (CONNECT_S, READ_S)
         options: dict[str, Any] = {
-            "maxsize": READERS,  # a connection beyond it is used for one request
+            "maxsize": HEAD_READERS,  # a connection beyond it is used for one request
             "timeout": urllib3.Timeout(connect=connect_s, read=read_s),
             "retries": urllib3.Retry(
                 TRIES,
