@@ -36,6 +36,8 @@ TIMEOUT_S: Final = 1.0
 CALLED_WITHIN_S: Final = RECONNECT_MAX_S + 0.5
 """A member that runs calls each one that it misses so often."""
 CALLER_TIMEOUT_S: Final = 0.5
+CALLED_WITHIN_MAX_S: Final = 30.0
+"""The time that silent callers take is added to the wait, up to this."""
 _THIS_MACHINE: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _LOG: Final = logging.getLogger("raftkv")
 
@@ -88,10 +90,13 @@ def check_not_called(config: Config, bound: Sequence[Bound], tls: ssl.SSLContext
     listeners = {one.socket: one.url for one in bound if one.plane == "peer"}
     for listener in listeners:
         listener.listen(BACKLOG)
-    until_s = time.monotonic() + CALLED_WITHIN_S
+    began_s = time.monotonic()
+    until_s = began_s + CALLED_WITHIN_S
     while (left_s := until_s - time.monotonic()) > 0:
         for listener in select.select(listeners, (), (), left_s)[0]:
+            called_s = time.monotonic()
             said = _hear(listener, tls if listeners[listener].is_tls else None)
+            until_s = min(until_s + time.monotonic() - called_s, began_s + CALLED_WITHIN_MAX_S)
             if said.get("to") == own:
                 raise ConfigError(
                     f"member {own} has already been bootstrapped: member {said.get('from')} of "

@@ -87,6 +87,12 @@ def test_so_has_one_whose_cluster_was_restored_and_has_another_id() -> None:
         found(config, introduce(config, cluster="1"))
 
 
+def test_silent_callers_hide_no_member() -> None:
+    config = configure()
+    with pytest.raises(ConfigError, match="already been bootstrapped"):
+        found(config, b"", b"", b"", b"", introduce(config))
+
+
 def test_other_callers_prove_nothing() -> None:
     config = configure()
     found(config, introduce(config, to="1"), MAGIC + b"[\n", b"")
