@@ -65,8 +65,8 @@ class PeerHost(Protocol):
     def peer_member(self, member_id: MemberId) -> Member | None:
         """A member of the cluster, as far as it is known."""
 
-    def is_removed(self, member_id: MemberId) -> bool:
-        """Whether this id may never come back."""
+    def find_removal(self, member_id: MemberId) -> str:
+        """What a removed member is refused with; empty for any other."""
 
     def is_known_name(self, names: frozenset[str]) -> bool:
         """Whether one of these names is a member's name."""
@@ -593,8 +593,8 @@ class PeerConnection(asyncio.Protocol):
         if cluster != host.cluster_id:
             return f"cluster ID mismatch: this is {host.cluster_id:x}, you are of {cluster:x}"
         self._sender = MemberId(sender)
-        if host.is_removed(self._sender):
-            return "removed"
+        if removal := host.find_removal(self._sender):
+            return removal
         if to != host.member_id:
             return f"this is member {host.member_id:x}, not {to:x}"
         level = _read_level(introduction)

@@ -79,6 +79,21 @@ class PeersOwner(Protocol):
         """The leader says what time it is."""
 
 
+def describe_removal(
+    membership: Membership, own_id: MemberId, caller_id: MemberId, *, is_durable: bool
+) -> str:
+    """Return what a removed caller is refused with; empty for any other.
+
+    The word "removed" ends it. Where one voter is left, only that one says so, once its disk has the
+    membership: until then it may need the caller's vote.
+    """
+    if caller_id not in membership.removed:
+        return ""
+    if len(membership.voters) > 1 or (own_id in membership.voters and is_durable):
+        return "removed"
+    return "the last voter has yet to confirm your removal"
+
+
 class Peers:
     """Links to all other members, and what they report (``links.PeerHost``)."""
 
@@ -103,6 +118,8 @@ class Peers:
         self._told: dict[MemberId, tuple[str, ...]] = {}
         self._far: set[MemberId] = set()
         """Where callers say that they can be reached."""
+        self._changed_at = replica.applied_index
+        """The membership has not changed since this index."""
         self._links: dict[MemberId, PeerLink] = {}
         self._incoming: defaultdict[MemberId, list[Close]] = defaultdict(list)
         """Open connections by which peers send their messages."""
@@ -132,6 +149,7 @@ class Peers:
         A member that was away may not know its leader, or only a former address of it. It learns of
         both from the log, but it has to answer the leader first.
         """
+        self._changed_at = self.applied_index
         members = {i: m for i, m in self._known.items() if not self.is_removed(i)}
         members.update(self.membership.members)
         self._told = {i: urls for i, urls in self._told.items() if not self.is_removed(i)}
@@ -202,7 +220,7 @@ class Peers:
         self._ask_about_removal()
 
     def _ask_about_removal(self) -> None:
-        """Only a new connection is refused. The wait leaves that voter time for its sync."""
+        """Only a new connection is refused. A voter of an earlier version does not wait for its sync."""
 
         def ask() -> None:
             for link in self._links.values():
@@ -242,6 +260,11 @@ class Peers:
     def is_removed(self, member_id: MemberId) -> bool:
         """Whether this id may never come back."""
         return member_id in self.membership.removed
+
+    def find_removal(self, member_id: MemberId) -> str:
+        """What a removed member is refused with; empty for any other. See ``leave``."""
+        is_durable = self._store.flushing.durable_index >= self._changed_at
+        return describe_removal(self.membership, self.member_id, member_id, is_durable=is_durable)
 
     def is_known_name(self, names: frozenset[str]) -> bool:
         """Whether one of these is a member's name."""

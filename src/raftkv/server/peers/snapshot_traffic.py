@@ -58,6 +58,9 @@ class TransferHost(PeerHost, Protocol):
     def applied_index(self) -> Index:
         """The applied index."""
 
+    def is_removed(self, member_id: MemberId) -> bool:
+        """Whether this id may never come back."""
+
     def peer_url(self, member_id: MemberId) -> str:
         """Where a member answered last, or is looked for now; empty if it is none."""
 
