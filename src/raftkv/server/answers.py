@@ -13,6 +13,7 @@ from itertools import starmap
 from operator import methodcaller
 from typing import Any, Final, TypeVar, cast
 
+from etcdwire.errors import COMPACTED
 from raftkv.api.host import Listener, Waiter
 from raftkv.api.v3.watch import WatchStream
 from raftkv.replica.effects import Rejected
@@ -59,11 +60,14 @@ def notify_watchers(deliveries: Iterable[Delivery]) -> None:
                 _end(stream, error)
 
 
-def notify_waiters_v2(owed: Iterable[tuple[EventWaiter, EventV2]]) -> None:
-    """The same for version 2."""
+def notify_waiters_v2(owed: Iterable[tuple[EventWaiter, EventV2 | None]]) -> None:
+    """The same for version 2; a wait that has missed events ends."""
     for waiter, event in owed:
         call: Any = waiter.call
-        notify_listener(call, methodcaller("deliver", event))
+        tell = (
+            methodcaller("leave", COMPACTED) if event is None else methodcaller("deliver", event)
+        )
+        notify_listener(call, tell)
 
 
 def notify_replaced(watchers: Iterable[Watcher]) -> None:

@@ -48,8 +48,8 @@ class HistoryV2:
         self._lost_index = _last_event(first_index)
         """Of the newest event that is not held any more; 0 while all are."""
         self._waiters: dict[str, dict[EventWaiter, None]] = {}
-        self.deliveries: list[tuple[EventWaiter, EventV2]] = []
-        """What is owed since the owner last took it."""
+        self.deliveries: list[tuple[EventWaiter, EventV2 | None]] = []
+        """What is owed since the owner last took it; None where a wait has to be broken off."""
         self._unsaved_count = 0
 
     @property
@@ -125,11 +125,16 @@ class HistoryV2:
     def go_on(self, other: HistoryV2, former_index: int) -> None:
         """The tree was replaced by a newer one: take its events, tell waiters what they missed.
 
-        Events that left the window meanwhile are lost for them, as in etcd.
+        A wait for events that left the window meanwhile is broken off: its client asks again, and hears
+        that they are cleared. Else it would miss them without knowing.
         """
         self._events.clear()
         self._unsaved_count = 0
         self._lost_index = other._lost_index
+        for waiter in [waiter for found in self._waiters.values() for waiter in found]:
+            if max(waiter.since_index, former_index + 1) <= self._lost_index:
+                self.deliveries.append((waiter, None))
+                self.remove(waiter)
         for event in other._events:
             self._events.append(event)
             if event.store_index > former_index:

@@ -397,7 +397,8 @@ class _WaitCall:
     def leave(self, error: ApiError) -> None:
         """See ``host.Listener``; version 2 has no word for an error within an answer."""
         del error
-        self._reply.abort()
+        if self._reply.is_open:  # else the right to it was lost just now
+            self._reply.abort()
 
     def deliver(self, event: EventV2) -> None:
         """Send one event; the first is the last unless the client streams."""

@@ -71,3 +71,9 @@ def test_a_stream_that_fails_is_ended_and_the_others_go_on() -> None:
     notify_replaced(watchers)
     notify_waiters_v2([(EventWaiter(stream, "/", True, True, 0), delivery) for stream in streams])
     assert [stream.seen for stream in streams] == [[Code.INTERNAL] * 3, ["told"] * 3]
+
+
+def test_a_wait_that_has_missed_events_is_ended() -> None:
+    call = Waiter()
+    notify_waiters_v2([(EventWaiter(call, "/", True, True, 0), None)])
+    assert call.seen == [Code.OUT_OF_RANGE]

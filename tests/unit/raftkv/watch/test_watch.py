@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -20,7 +22,7 @@ from raftkv.replica.codecs.commands import (
 from raftkv.replica.state.machine import Machine
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.v2.errors import V2Error
-from raftkv.store.v2.tree import TreeV2
+from raftkv.store.v2.tree import EventV2, TreeV2
 from raftkv.values import Index, Term
 from raftkv.watch.history_v2 import (
     EVENTS_MAX,
@@ -132,8 +134,14 @@ def test_a_removed_watcher_hears_nothing() -> None:
     assert not target.hub.watchers_count
 
 
+def list_told(target: Machine) -> list[tuple[object, EventV2]]:
+    found = [(w.call, event) for w, event in target.history_v2.deliveries if event is not None]
+    assert len(found) == len(target.history_v2.deliveries)
+    return found
+
+
 def owed(target: Machine) -> list[tuple[object, str, str]]:
-    out = [(w.call, e.action, e.node.key) for w, e in target.history_v2.deliveries]
+    out = [(call, event.action, event.node.key) for call, event in list_told(target)]
     target.history_v2.deliveries = []
     return out
 
@@ -197,7 +205,7 @@ def test_v2_a_waiter_for_a_later_index_is_told_of_the_first_event_from_there_on(
         target.history_v2.add(EventWaiter(stream, "/a", False, stream, since))
     for _ in range(4):
         set_v2(target, "/a")
-    told = [(w.call, event.store_index) for w, event in target.history_v2.deliveries]
+    told = [(call, event.store_index) for call, event in list_told(target)]
     assert told == [(False, since), (True, since), (True, since + 1)]
 
 
@@ -336,13 +344,37 @@ def test_v2_waiters_go_on_over_an_installed_snapshot() -> None:
     for value in "123":
         set_v2(ahead, "/a", value)
     behind.replace(ahead)
-    told = [(w.call, event.node.value) for w, event in behind.history_v2.deliveries]
+    told = [(call, event.node.value) for call, event in list_told(behind)]
     assert told == [("once", "2"), ("always", "2"), ("always", "3")]
     set_v2(behind, "/b")
     assert behind.history_v2.deliveries[-2][0] is elsewhere or (
         behind.history_v2.deliveries[-1][0] is elsewhere
     )
     assert behind.history_v2.waiters_count == 1
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_v2_waiters_miss_nothing_over_a_snapshot_unless_they_are_broken_off(seed: int) -> None:
+    chance = random.Random(seed)
+    behind, ahead = machine(), machine()
+    for _ in range(chance.choice((0, 3))):
+        for target in (behind, ahead):
+            set_v2(target, "/a")
+    first = behind.tree.index + 1
+    calls = list(product(("/a", "/b", "/quiet"), (False, True), (0, first, first + 1, first + 5)))
+    for target, call in product((behind, ahead), calls):
+        target.history_v2.add(EventWaiter(call, call[0], False, call[1], call[2]))
+    lost_count = (-1, 0, 1, 2, 5, 6)[seed % 6]
+    for _ in range(EVENTS_MAX + lost_count):
+        set_v2(ahead, chance.choice(("/a", "/b")))
+    expected = list_told(ahead)
+    behind.replace(ahead)
+    for call in calls:
+        told = [event for waiter, event in behind.history_v2.deliveries if waiter.call == call]
+        if max(call[2], first) < first + lost_count:
+            assert told == [None]
+        else:
+            assert told == [event for one, event in expected if one == call]
 
 
 def test_v2_events_with_large_values_come_back_in_small_rows(tmp_path: Path) -> None:
