@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 import zlib
+from collections.abc import Iterator
 
+from raftkv.raft.log_view import LogView
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.roles.leader import Leader
 from raftkv.raft.settings import RaftSettings
@@ -52,6 +55,13 @@ def append_batch(
     if change.kind in VOTER_CHANGES:
         role.change_barrier = index
     return None
+
+
+def read_unapplied(log: LogView) -> Iterator[bytes]:
+    """The commands that a new batch would be applied behind."""
+    for entry in log.read(log.applied + 1, sys.maxsize):
+        if entry.kind is EntryKind.COMMANDS and entry.data:
+            yield from decode_commands(entry.data, decode_header(entry.data)[3])
 
 
 def _decode_only_change(data: bytes) -> MembershipChange:

@@ -10,17 +10,29 @@ and every later leader restarts all leases, after this request was sent.
 
 A keep-alive of a lease whose remaining time was noted as less (a checkpoint), or is about to be, first
 needs that note undone, by an entry: otherwise the next leader would give it less than was promised here.
+
+Those entries and expiries name leases by their IDs, which a client may grant again. So just before one is
+appended, the leases are left out whose ID may belong to another lease by the time it is applied.
 """
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from raftkv.lease.clock import LeaseClock
-from raftkv.lease.lessor import Lessor
-from raftkv.replica.codecs.commands import encode_checkpoint, encode_lease_expire
+from raftkv.lease.lessor import Lease, Lessor
+from raftkv.replica.codecs.commands import (
+    CommandKind,
+    decode_as_user,
+    decode_checkpoint,
+    decode_grant,
+    decode_lease_expire,
+    decode_revoke,
+    encode_checkpoint,
+    encode_lease_expire,
+)
 
 
 class LeaseAsks(enum.IntEnum):
@@ -74,6 +86,42 @@ class LeaseRound:
         self.waiters = waiters
 
 
+class _Grants:
+    """Which IDs the commands that are not applied yet may grant."""
+
+    def __init__(self, lessor: Lessor) -> None:
+        self._leases = lessor.leases
+        self._ended: set[int] = set()
+        self._granted: set[int] = set()
+
+    def note(self, command: bytes) -> None:
+        """The next one in the log."""
+        if command[0] == CommandKind.AS_USER:
+            command = decode_as_user(command)[2]
+        if command[0] == CommandKind.LEASE_REVOKE:
+            self._ended.add(decode_revoke(command))
+        elif command[0] == CommandKind.LEASE_EXPIRE:
+            self._ended.update(decode_lease_expire(command)[1])
+        elif command[0] == CommandKind.LEASE_GRANT:
+            lease_id, _ = decode_grant(command)
+            if lease_id in self._ended or lease_id not in self._leases:  # else it is refused
+                self._granted.add(lease_id)
+
+    def has_successor(self, lease: Lease) -> bool:
+        """Whether another lease may have its ID behind these commands."""
+        lease_id = lease.lease_id
+        return lease_id in self._granted or self._leases.get(lease_id, lease) is not lease
+
+
+def _leave_out(command: bytes, lease_ids: set[int]) -> bytes:
+    """An expiry or a checkpoint without these leases."""
+    if command[0] == CommandKind.LEASE_EXPIRE:
+        term, expired = decode_lease_expire(command)
+        return encode_lease_expire(term, [one for one in expired if one not in lease_ids])
+    term, left = decode_checkpoint(command)
+    return encode_checkpoint(term, [one for one in left if one[0] not in lease_ids])
+
+
 class Leases:
     """The clock while this member leads, and questions on their way to another leader."""
 
@@ -85,6 +133,7 @@ class Leases:
         "_sequence",
         "_term",
         "_undoing",
+        "decided",
         "rounds_count",
     )
 
@@ -99,6 +148,8 @@ class Leases:
         """Numbers of an earlier life are not used again: its answers may still be under way."""
         self._undoing: dict[int, int] = {}
         """Leases whose checkpoint is being undone, and when to propose that again: it may get lost."""
+        self.decided: dict[bytes, list[Lease]] = {}
+        """This leader's commands that ``review`` has yet to see, and the leases that they mean."""
         self.rounds_count = 0
         """Rounds among the pending reads."""
 
@@ -114,6 +165,7 @@ class Leases:
         if term != self._term:
             self._term = term
             self._undoing.clear()
+            self.decided.clear()
             if term:
                 self._clock.start(self._lessor(), self._extra_ms)
 
@@ -129,11 +181,34 @@ class Leases:
         commands: list[bytes] = []
         expired = clock.take_expired(lessor)
         if expired:
-            commands.append(encode_lease_expire(self._term, expired))
+            commands.append(self._decide(encode_lease_expire(self._term, expired), expired))
         left = clock.take_checkpoints(lessor)
         if left:
-            commands.append(encode_checkpoint(self._term, left))
+            commands.append(self._decide_checkpoint(left))
         return commands
+
+    def _decide(self, command: bytes, lease_ids: Iterable[int]) -> bytes:
+        self.decided[command] = list(map(self._lessor().leases.__getitem__, lease_ids))
+        return command
+
+    def _decide_checkpoint(self, left: list[tuple[int, int]]) -> bytes:
+        return self._decide(encode_checkpoint(self._term, left), dict(left))
+
+    def review(self, commands: Sequence[bytes], unapplied: Iterable[bytes]) -> list[bytes]:
+        """Return commands as they are to be appended behind those of the log that are not applied.
+
+        A lease that is left out and lives on after all is proposed again, as after a loss.
+        """
+        grants = _Grants(self._lessor())
+        for command in unapplied:
+            grants.note(command)
+        reviewed: list[bytes] = []
+        for command in commands:
+            meant = self.decided.pop(command, ())
+            others = {lease.lease_id for lease in meant if grants.has_successor(lease)}
+            reviewed.append(_leave_out(command, others) if others else command)
+            grants.note(command)
+        return reviewed
 
     def answer(self, rows: Rows) -> tuple[list[LeaseAnswer] | None, list[bytes]]:
         """Answers of a leader whose leadership is confirmed.
@@ -169,7 +244,7 @@ class Leases:
                 left_s = left_ms // 1000 if left_ms is not None else 0
                 # a new leader gives more than is left, but no client was promised that
                 answers.append(LeaseAnswer(min(left_s, lease.granted_s), lease.granted_s))
-        commands = [encode_checkpoint(self._term, undo)] if undo else []
+        commands = [self._decide_checkpoint(undo)] if undo else []
         return None if must_wait else answers, commands
 
     # --- asking another leader --------------------------------------------------------------

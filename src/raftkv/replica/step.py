@@ -30,7 +30,7 @@ from raftkv.raft.random_numbers import RandomNumbers
 from raftkv.raft.roles.leader import Leader
 from raftkv.raft.roles.read_index import ReadRequest
 from raftkv.raft.settings import RaftSettings
-from raftkv.replica.appending import Refusal, append_batch
+from raftkv.replica.appending import Refusal, append_batch, read_unapplied
 from raftkv.replica.applying import Applier
 from raftkv.replica.booting import boot_core
 from raftkv.replica.codecs.batch import ENTRY_BYTES_MAX, cut_batches, decode_header, encode_batch
@@ -363,6 +363,8 @@ class Replica(ReplicaViews):
     def _take_propose(self, proposed: Propose) -> None:
         """One batch, however large, would be one entry: requests may have waited for a leader."""
         commands, waiters = proposed.commands, proposed.waiters
+        if self._leases.decided:
+            commands = self._leases.review(commands, read_unapplied(self._core.state.log))
         bytes_max = self._settings.max_uncommitted_bytes
         if sum(map(len, commands)) <= bytes_max:  # nearly always
             self._propose(EntryKind.COMMANDS, commands, waiters)
