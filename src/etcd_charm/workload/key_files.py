@@ -49,6 +49,8 @@ ROOT = "root"
 """Common name of the charm's own client certificate: etcd's name for the user with all rights."""
 ASK_S = 30
 """Between two requests at least: by a wrong clock every answer is old, and each one gives a hook."""
+ASK_AGAIN_S = 300
+"""After an answer that was old when it came, the watch gives a hook this long after the request."""
 
 
 def list_followed_files(followed: Followed | None) -> dict[str, str]:
@@ -154,11 +156,15 @@ class KeyFiles:
         """Tell the watch when to give a hook: the next `update-status` may be an hour away."""
         texts = [read_text(self._paths.tls / "server.crt"), authority] if authority else []
         texts += [related.certificate, related.ca] if related is not None else []
-        due = find_next_change("".join(texts), now)
-        if due is None:
+        change = find_next_change("".join(texts), now)
+        moments = [int(change.timestamp()) + 1] if change else []
+        if related is not None and related.request and is_aging(related.certificate, now):
+            moments.append(_read_asked_s(related) + ASK_AGAIN_S)
+        due_s = min((moment for moment in moments if moment > now.timestamp()), default=None)
+        if due_s is None:
             self._paths.server_due.unlink(missing_ok=True)
         else:
-            host.write_file(self._paths.server_due, f"{int(due.timestamp()) + 1}\n", mode=0o600)
+            host.write_file(self._paths.server_due, f"{due_s}\n", mode=0o600)
 
     def _write_followed(self, followed: Followed | None) -> None:
         """Keep the credentials for the cluster that is followed."""
@@ -274,9 +280,14 @@ class KeyFiles:
 
 
 def _is_due(related: ServerMaterial, now: dt.datetime) -> bool:
-    """Whether to ask again. Earlier charms did not begin the mark of a request with its time."""
-    asked_s = read_request_mark(related.request).rpartition("-")[0] or "0"
-    return is_aging(related.certificate, now) and abs(now.timestamp() - int(asked_s)) >= ASK_S
+    """Whether to ask again."""
+    has_waited = abs(now.timestamp() - _read_asked_s(related)) >= ASK_S
+    return has_waited and is_aging(related.certificate, now)
+
+
+def _read_asked_s(related: ServerMaterial) -> int:
+    """Return when the request was made. Earlier charms did not begin its mark with the time."""
+    return int(read_request_mark(related.request).rpartition("-")[0] or "0")
 
 
 def _loopback() -> tuple[str, ...]:

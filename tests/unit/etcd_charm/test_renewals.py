@@ -82,6 +82,17 @@ def test_an_answer_that_is_old_when_it_comes_causes_no_request_at_once(paths, au
     assert keys.keep_requests(wanted, NOW + dt.timedelta(minutes=5))[1:] == requests
 
 
+def test_the_watch_gives_a_hook_to_ask_again_after_an_answer_that_was_old(paths, authorities):
+    keys, requests, wanted = answered(paths, authorities, THEIRS)
+    row = sign(requests[0], THEIRS, NOW - dt.timedelta(days=2), days=1)
+    related = decode_signed(requests, {"certificates": json.dumps([row])})
+    wanted = replace(wanted, related_server=related)
+    keys.write(wanted, NOW + dt.timedelta(seconds=5))
+    due = dt.datetime.fromtimestamp(int(paths.server_due.read_text()), dt.timezone.utc)
+    assert due == NOW + dt.timedelta(minutes=5)
+    assert keys.keep_requests(wanted, due)[1:] == requests
+
+
 def test_the_request_of_an_earlier_charm_is_renewed(paths, authorities):
     keys, (first,), wanted = answered(paths, authorities, THEIRS)
     key = paths.server_key.read_text()
