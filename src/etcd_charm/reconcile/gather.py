@@ -44,6 +44,7 @@ from etcd_charm.workload.certificates import (
     find_clock_problem,
     find_flaw,
     find_lapse,
+    is_answer,
     is_pair,
     keep_certificates,
     read_fingerprint,
@@ -452,6 +453,8 @@ def _read_answer(
     flaw = flaw or openssl.find_refusal(answer.certificate, answer.ca)
     if flaw:
         return None, flaw
+    if answer.request and not is_answer(answer.certificate, answer.request):
+        return None, "it is for another key than the request"
     # One that has ended stays the answer: it tells that another one is to be asked for.
     lapse = find_lapse(answer.certificate, answer.ca, credentials.now())
     return answer, f"it refused: {refusal}" if refusal else lapse

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.fernet import Fernet, InvalidToken
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -195,6 +195,15 @@ def read_request_mark(request: str) -> str:
 def is_request_for(request: str, names: Iterable[str]) -> bool:
     """Whether a request has these names and no others, however their addresses are spelt."""
     return read_request_names(request) == set(map(_normalise, names))
+
+
+def is_answer(certificate: str, request: str) -> bool:
+    """Whether a certificate (the first of a chain) is for the key of a request."""
+    leaf = x509.load_pem_x509_certificate(certificate.encode())
+    try:
+        return leaf.public_key() == x509.load_pem_x509_csr(request.encode()).public_key()
+    except (ValueError, UnsupportedAlgorithm):
+        return False
 
 
 def is_aging(certificate: str, now: dt.datetime) -> bool:

@@ -18,6 +18,7 @@ from etcd_charm.workload.certificates import (
     issue_leaf,
     make_authority,
     make_crl,
+    make_request,
 )
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 
@@ -26,7 +27,7 @@ CA = make_authority("easyrsa", NOW)
 LEAF = issue_leaf(CA, "etcd/0", ["192.0.2.0"], NOW, serves=True)
 REVOKED = make_crl(CA, [], NOW)
 BROKEN = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
-REQUEST = BROKEN.replace("CERTIFICATE", "CERTIFICATE REQUEST")
+REQUEST = make_request(LEAF.key, "192.0.2.0", ["192.0.2.0"], "0-first")
 
 
 def answer(bench, **bags: Any) -> tuple[Any, testing.State]:
@@ -78,6 +79,14 @@ def test_an_answer_that_is_not_understood_fails_no_hook(bench, key, text):
     assert state.unit_status.name == "active"
     is_good = "BEGIN" in text and key == "certificates"
     assert (b.engine.prepared[-1].related_server is not None) == is_good
+
+
+def test_a_certificate_for_another_key_is_named(bench):
+    other = issue_leaf(CA, "etcd/0", ["192.0.2.0"], NOW, serves=True)
+    rows = json.dumps([{**GOOD, "certificate": other.certificate, "chain": []}])
+    b, state = answer(bench, remote_app_data={"certificates": rows}, remote_units_data={0: {}})
+    assert b.engine.prepared[-1].related_server is None
+    assert state.unit_status.message.endswith("it is for another key than the request")
 
 
 def test_a_clock_that_is_days_ahead_founds_a_cluster_that_others_can_join():
