@@ -387,11 +387,8 @@ def _list_distrusting(authority: str, peers: tuple[PeerUnit, ...]) -> tuple[Unit
 
     One that leaves never will, and could not have its member removed by servers that it cannot verify.
     """
-    blocks = tls.split_pem(authority)
-    if not blocks:
-        return ()
     trusts = ((peer.unit, peer.server_trust) for peer in peers if peer.member_id)
-    return tls.list_distrusting(read_fingerprint(blocks[0]), trusts)
+    return tls.list_distrusting(read_fingerprints(authority), trusts)
 
 
 def read_storage(model: ops.Model) -> Path | None:

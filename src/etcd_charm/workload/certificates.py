@@ -456,7 +456,7 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
     """
     try:
         leaf, *between = x509.load_pem_x509_certificates(certificate.encode())
-        root = x509.load_pem_x509_certificate(authority.encode())
+        roots = x509.load_pem_x509_certificates(authority.encode())
         names = _list_names(leaf)  # extensions are parsed when they are first asked for
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
         return f"it cannot be read: {error}"
@@ -466,7 +466,7 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
         return "its extendedKeyUsage is not for servers"
     present = leaf
     for _ in range(len(between) + 1):
-        if _is_issued_by(present, root):
+        if any(_is_issued_by(present, root) for root in roots):
             return ""
         above = next((entry for entry in between if _is_issued_by(present, entry)), None)
         if above is None:

@@ -52,6 +52,15 @@ def test_a_good_certificate_counts_whatever_lies_beside_it(bench, extra, is_firs
     assert state.unit_status.name == "active"
 
 
+def test_any_certificate_that_an_authority_publishes_may_have_signed(bench):
+    """One that changes its key publishes the former and the present one for a while."""
+    ca = make_authority("easyrsa", NOW).certificate + CA.certificate
+    bag = {"ca": ca, "etcd_0.server.cert": LEAF.certificate, "etcd_0.server.key": LEAF.key}
+    b, state = answer(bench, remote_units_data={0: bag})
+    assert "authority" not in state.unit_status.message
+    assert b.engine.prepared[-1].related_server.ca == ca
+
+
 @pytest.mark.parametrize("ca", [BROKEN, REVOKED, "none"])
 def test_without_a_good_one_the_status_names_it(bench, ca):
     bag = {"ca": ca, "etcd_0.server.cert": LEAF.certificate, "etcd_0.server.key": LEAF.key}

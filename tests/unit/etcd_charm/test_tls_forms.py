@@ -45,5 +45,6 @@ def test_bundles_keep_order_and_drop_doubles_and_comments():
 
 def test_a_unit_is_waited_for_until_it_shows_that_it_trusts():
     trusts = [("etcd/1", frozenset({"old", "new"})), ("etcd/2", frozenset({"old"}))]
-    assert list_distrusting("old", trusts) == ()
-    assert list_distrusting("new", trusts) == ("etcd/2",)
+    assert list_distrusting(frozenset({"old"}), trusts) == ()
+    assert list_distrusting(frozenset({"new"}), trusts) == ("etcd/2",)
+    assert list_distrusting(frozenset({"old", "new"}), trusts) == ("etcd/2",)

@@ -167,10 +167,13 @@ def join_authorities(*authorities: str) -> str:
 
 
 def list_distrusting(
-    authority: str, trusts: Iterable[tuple[UnitName, frozenset[str]]]
+    authority: frozenset[str], trusts: Iterable[tuple[UnitName, frozenset[str]]]
 ) -> tuple[UnitName, ...]:
-    """Return the units that do not show yet that they trust an authority, by its fingerprint."""
-    return tuple(unit for unit, trusted in trusts if authority not in trusted)
+    """Return the units that do not show yet that they trust an authority, by its fingerprints.
+
+    It may publish several certificates, and any of them may have signed.
+    """
+    return tuple(unit for unit, trusted in trusts if not authority <= trusted)
 
 
 def _end_line(text: str) -> str:
