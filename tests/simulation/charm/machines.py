@@ -426,8 +426,7 @@ class Machines:
             unit.started_with = self.describe_wanted(unit, self.app)
             self._listen(unit)
 
-    @staticmethod
-    def _listen(unit: Unit) -> None:
+    def _listen(self, unit: Unit) -> None:
         """A restarted engine listens where it is to be, and where it was announced."""
         unit.stopped_for = ()
         member = unit.cluster.members.get(unit.member_id) if unit.cluster else None

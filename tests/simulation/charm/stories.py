@@ -4,10 +4,8 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
-from unittest import mock
+from typing import Any, TypeVar
 
-from etcd_charm.cluster.members import leaving
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.typist import (
@@ -32,6 +30,7 @@ OFTEN = (
     "snapshot",
     "verify-snapshot",
 )
+Model = TypeVar("Model", bound=WholeModel)
 
 
 def settle(model: WholeModel) -> None:
@@ -84,7 +83,7 @@ def fill_disk(model: WholeModel, agent: Agent) -> None:
 def check_room(model: WholeModel) -> None:
     """Once all have heard of it, nobody calls a cluster healthy where a member has no room."""
     agents = model.agents.values()
-    if any(agent.due or agent.actor.is_dying for agent in agents):
+    if any(agent.due or agent.actor.is_dying or agent.is_down for agent in agents):
         return
     full = [a.actor.name for a in agents if a.machine.is_full and a.actor.is_running]
     shown = [model.app_status, *(agent.status for agent in agents)]
@@ -134,18 +133,20 @@ def type_line(model: WholeModel) -> None:
         agent = model.agents[rng.choice(model.staying).name]
         if model.leader in model.agents and rng.random() < 0.7:
             agent = model.agents[model.leader]
-        if agent.due[:1] == ["install"] or agent.actor.is_dying:
-            return
-        run_action(model, name, choose_parameters(model, agent, name), agent)
+        if agent.takes_actions:
+            run_action(model, name, choose_parameters(model, agent, name), agent)
 
 
 def correct_all(model: WholeModel) -> None:
     """Do what an operator does who reads the status: reset options, make room, resume, wait."""
     model.trace.append("--- the operator corrects everything")
-    for option in sorted(model.options):
-        model.configure(option, None)
+    deployed = {"engine": model.engine} if model.engine else {}
+    for option in sorted({*model.options, *deployed}):
+        model.configure(option, deployed.get(option))
     for agent in list(model.agents.values()):
         agent.machine.is_full = agent.machine.lacks_storage = False
+        if agent.is_down:
+            model.switch_on(agent)
         agent.due.append("update_status")
         if agent.actor.is_paused:
             run_action(model, "resume", {}, agent)
@@ -163,15 +164,10 @@ def judge(model: WholeModel) -> None:
 
 
 @contextmanager
-def begin_story(
-    seed: int, folder: Path, kind: type[WholeModel], units: int = 0
-) -> Iterator[WholeModel]:
+def begin_story(seed: int, folder: Path, kind: type[Model], units: int = 0) -> Iterator[Model]:
     """Give a healthy cluster with a snapshot and a client; its clock and its chance are the seed's."""
     model = kind(seed, folder)
-    clock = mock.patch("time.time", model.read_clock)
-    chance = mock.patch("secrets.token_hex", lambda size: model.rng.randbytes(size).hex())
-    patience = mock.patch.object(leaving, "SUCCESSOR_TRIES", leaving.LEAVE_TRIES)
-    with clock, chance, patience:
+    with model.patch():
         for _ in range(units or model.rng.choice([1, 3, 3])):
             model.add_unit()
         settle(model)

@@ -1,7 +1,8 @@
 """Whatever is typed in whatever order: nothing is lost, no hook fails, and what is said is so.
 
 A seed is one story of the whole charm on one to three units, beside a client that writes. At its end
-the operator resets all options and resumes all members: then the cluster has to be healthy.
+the operator resets all options and resumes all members: then the cluster has to be healthy. Further
+stories have certificates that count, and a related authority: see `authority_stories`.
 CHARM_SEED=n replays one story; TYPING_SEEDS=n tells more of them.
 """
 
@@ -9,7 +10,23 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.charm.planted import CarelessModel, ForgetfulModel
+from tests.simulation.charm.authority import Mood
+from tests.simulation.charm.authority_stories import (
+    change_mood,
+    come_to_rest,
+    end_story,
+    tell_authority_story,
+)
+from tests.simulation.charm.certified_model import CertifiedModel
+from tests.simulation.charm.planted import (
+    CarelessModel,
+    FickleModel,
+    ForgetfulModel,
+    HastyModel,
+    NegligentModel,
+    SleepyModel,
+    StubbornModel,
+)
 from tests.simulation.charm.stories import (
     FIRST,
     SEEDS,
@@ -28,11 +45,36 @@ from tests.simulation.charm.typist import (
 from tests.simulation.charm.whole_model import Fault, WholeModel
 
 FAILED_ONCE = (40614, 491448)
+FAILED_BESIDE_AN_AUTHORITY = (2, 57)
+PLANTED = (
+    (SleepyModel, 1, "it is not valid now"),
+    (NegligentModel, 2, "it is not valid now"),
+    (FickleModel, 4, "gives up a related certificate"),
+    (HastyModel, 15, "its authority is not trusted"),
+    (StubbornModel, 89, "still speaks of an authority"),
+)
+"""With a seed that finds each, and that the charm itself has to pass."""
+PINNED = {*FAILED_BESIDE_AN_AUTHORITY, *(seed for _, seed, _ in PLANTED)}
 
 
 @pytest.mark.parametrize("seed", [*FAILED_ONCE, *range(FIRST, FIRST + SEEDS)])
 def test_whatever_is_typed_loses_nothing_and_is_told_truly(seed: int, tmp_path: Path) -> None:
     tell_story(seed, tmp_path)
+
+
+@pytest.mark.parametrize("seed", sorted({*PINNED, *range(FIRST, FIRST + SEEDS // 2)}))
+def test_whatever_is_typed_beside_an_authority_all_reach_each_other(
+    seed: int, tmp_path: Path
+) -> None:
+    tell_authority_story(seed, tmp_path)
+
+
+def test_an_authority_whose_clock_is_corrected_is_asked_again(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, CertifiedModel, units=1) as model:
+        model.relate(is_legacy=False)
+        change_mood(model, Mood.CLOCK_BEHIND)
+        come_to_rest(model)
+        end_story(model)
 
 
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
@@ -92,3 +134,11 @@ def test_the_stories_notice_what_is_planted(
     has_typo = kind is ForgetfulModel
     assert find_fault(tmp_path, WholeModel, action, has_typo=has_typo) == ""
     assert fault in find_fault(tmp_path, kind, action, has_typo=has_typo)
+
+
+@pytest.mark.parametrize(("kind", "seed", "fault"), PLANTED)
+def test_the_stories_beside_an_authority_notice_what_is_planted(
+    tmp_path: Path, kind: type[CertifiedModel], seed: int, fault: str
+) -> None:
+    with pytest.raises(Fault, match=f"^seed {seed}: .*{fault}"):
+        tell_authority_story(seed, tmp_path, kind)

@@ -120,8 +120,9 @@ class WholeMachine(FakeEngine):
         doors += [unit for unit in self.model.present if unit.client_url in peer_urls]
         doors += [self.model.units[name] for name in self.actor.doors]
         for door in doors:
-            if door.is_running and door.cluster is not None and door.cluster.lets_in():
-                view = door.cluster.view()
+            is_open = door.is_running and self.model.can_ask(self.actor, door)
+            if is_open and door.cluster is not None and door.cluster.lets_in():
+                view = self._hide_refused(door.cluster.view())
                 if self._awaits_leader():
                     silent = (replace(one, is_reachable=False) for one in view.learners)
                     view = replace(view, members=(*view.voters, *silent))
@@ -133,6 +134,16 @@ class WholeMachine(FakeEngine):
                     self.actor.doors = [n for n in present if n.replace("/", "") in names]
                 return view
         return None
+
+    def _hide_refused(self, view: ClusterView) -> ClusterView:
+        """A member with which no handshake succeeds takes connections, and does not answer."""
+        running = (unit for unit in self.model.present if unit.is_running)
+        refused = {unit.member_id for unit in running if not self.model.can_ask(self.actor, unit)}
+        members = tuple(
+            replace(one, is_reachable=False, is_slow=True) if one.member_id in refused else one
+            for one in view.members
+        )
+        return replace(view, members=members)
 
     def execute(self, step: Step, view: ClusterView | None) -> None:
         self.steps.append(step)

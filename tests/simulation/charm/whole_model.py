@@ -22,6 +22,7 @@ from ops import testing
 from charm import EtcdCharm
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, UnitName, name_member
+from etcd_charm.cluster.members import leaving
 from etcd_charm.cluster.members.restore import GATHER_S
 from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import Step
@@ -62,14 +63,21 @@ class Agent:
     """What `juju status` shows."""
     outcomes: list[tuple[str, dict[str, Any], str]] = field(default_factory=list)
     """Actions with their parameters, and why they failed; empty for success."""
+    is_down: bool = False
+    """The machine is off: its hooks and timers wait."""
+    was_running: bool = False
+    """Whether its member ran when it went off."""
 
     @property
     def is_able(self) -> bool:
         """Whether nothing that an operator has to see to keeps the member from serving."""
-        machine = self.machine
-        return not (
-            machine.is_full or machine.lacks_storage or self.actor.is_paused or self.actor.is_dying
-        )
+        machine, actor = self.machine, self.actor
+        is_broken = machine.is_full or machine.lacks_storage or self.is_down
+        return not (is_broken or actor.is_paused or actor.is_dying)
+
+    @property
+    def takes_actions(self) -> bool:
+        return not (self.due[:1] == ["install"] or self.actor.is_dying or self.is_down)
 
 
 class WholeModel(Machines):
@@ -95,6 +103,19 @@ class WholeModel(Machines):
         self.trace: list[str] = []
         self.next_number = 0
         self.app_status: Any = None
+        self.engine = ""
+        """The option `engine` as the application was deployed, if it was given."""
+
+    def patch(self) -> ExitStack:
+        """Give the charm this model's clock and chance until the stack is closed."""
+        stack = ExitStack()
+        for patch in (
+            mock.patch("time.time", self.read_clock),
+            mock.patch("secrets.token_hex", lambda size: self.rng.randbytes(size).hex()),
+            mock.patch.object(leaving, "SUCCESSOR_TRIES", leaving.LEAVE_TRIES),
+        ):
+            stack.enter_context(patch)
+        return stack
 
     # --- what machines do ---
 
@@ -119,7 +140,15 @@ class WholeModel(Machines):
     def reach(self, actor: Unit) -> Cluster | None:
         """Return the cluster that a machine reaches through any member that runs."""
         doors = [actor, *(self.units[name] for name in actor.doors), *self.present]
-        return next((door.cluster for door in doors if door.is_running), None)
+        running = (door for door in doors if door.is_running)
+        return next((door.cluster for door in running if self.can_ask(actor, door)), None)
+
+    def can_ask(self, actor: Unit, door: Unit) -> bool:
+        """Whether a charm and a member that runs take each other's certificates."""
+        return True
+
+    def check_rest(self) -> None:
+        """Raise a fault for what may not last once all hooks have run."""
 
     def list_full(self) -> frozenset[str]:
         """Return the names of the members that run and have no room."""
@@ -202,6 +231,27 @@ class WholeModel(Machines):
         agent.due = ["stop"]
         self._tell_goal_state()
         self._notify(name, "relation_changed")
+
+    def switch_off(self, agent: Agent) -> None:
+        """The others' watches notice it, and Juju lets another unit lead."""
+        self.trace.append(f"--- the machine of {agent.actor.name} is off")
+        agent.is_down, agent.was_running = True, agent.actor.is_running
+        self.stop(agent.actor)
+        self._notify(agent.actor.name, "update_status")
+        others = [unit for unit in self.staying if not self.agents[unit.name].is_down]
+        if self.leader == agent.actor.name and others:
+            agent.due = [hook for hook in agent.due if hook != "leader_elected"]
+            self._lead(others[0].name)
+
+    def switch_on(self, agent: Agent) -> None:
+        """The member starts with the files that it has, before any hook."""
+        self.trace.append(f"--- the machine of {agent.actor.name} is on")
+        agent.is_down = False
+        if agent.was_running and not agent.machine.lacks_storage:
+            with suppress(Retry):
+                self.start(agent.actor)
+        if not agent.actor.is_dying:
+            agent.due.append("start")
 
     def check_settings(self, settings: Settings, former: Settings | None) -> None:
         """Members get options as somebody has typed them, never a mixture with defaults.
@@ -320,24 +370,21 @@ class WholeModel(Machines):
             resources=resources,
         )
 
+    def make_event(self, agent: Agent, name: str, state: testing.State) -> Any:
+        on = agent.context.on
+        (relation,) = state.get_relations("cluster")
+        if name == "relation_changed" and relation.peers_data:
+            return on.relation_changed(relation, remote_unit=min(relation.peers_data))
+        is_plain = name in ("relation_changed", SCHEDULED)
+        return on.update_status() if is_plain else getattr(on, name)()
+
     def run_hook(self, agent: Agent, name: str) -> None:
         """Run one hook; one that fails for another reason than a teardown's is a fault."""
         self.hooks_run += 1
         agent.machine.wakes.clear()
         state = self.build_state(agent)
-        on = agent.context.on
-        relation = next(iter(state.relations))
-        if name == "relation_changed":
-            peers = relation.peers_data
-            event = (
-                on.relation_changed(relation, remote_unit=min(peers))
-                if peers
-                else on.update_status()
-            )
-        else:
-            event = on.update_status() if name == SCHEDULED else getattr(on, name)()
         try:
-            with agent.context(event, state) as manager:
+            with agent.context(self.make_event(agent, name, state), state) as manager:
                 if name == SCHEDULED:
                     manager.charm.on.scheduled_snapshot.emit()
                 after = manager.run()
@@ -424,6 +471,7 @@ class WholeModel(Machines):
         if self.leader == agent.actor.name:
             self.leader = None
             candidates = self.staying or self.present
+            candidates = [u for u in candidates if not self.agents[u.name].is_down] or candidates
             if candidates:
                 self._lead(self.rng.choice(candidates).name)
         del self.agents[agent.actor.name]
@@ -442,17 +490,22 @@ class WholeModel(Machines):
     def step(self) -> bool:
         """Run one hook that is due, or go on to the next timer; return whether there was any."""
         self.write()
-        agents = list(self.agents.values())
-        if self._run_one(agents):
+        if self._run_one(list(self.agents.values())):
             return True
-        timers = [a.wake_at_s for a in agents if a.wake_at_s is not None]
-        timers += [a.repeat_at_s for a in agents if a.repeat_at_s is not None]
+        self.check_rest()
+        timers = self.list_timers()
         if not timers:
             return False
         self.now_s = max(self.now_s, min(timers))
         return True
 
+    def list_timers(self) -> list[int]:
+        agents = (agent for agent in self.agents.values() if not agent.is_down)
+        moments = (at_s for a in agents for at_s in (a.wake_at_s, a.repeat_at_s))
+        return [at_s for at_s in moments if at_s is not None]
+
     def _run_one(self, agents: list[Agent]) -> bool:
+        agents = [agent for agent in agents if not agent.is_down]
         for agent in agents:
             if agent.repeat_at_s is not None and agent.repeat_at_s <= self.now_s:
                 agent.repeat_at_s, agent.due = None, ["stop"]
