@@ -166,6 +166,17 @@ def test_no_member_goes_away_while_a_full_disk_makes_it_needed(tmp_path: Path, t
         judge(model)
 
 
+def test_the_only_member_does_not_leave_while_its_storage_is_not_mounted(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=1) as model:
+        (agent,) = model.agents.values()
+        meet_trouble(model, agent, "without storage")
+        model.add_unit()
+        model.remove_unit(agent.actor.name)
+        step_until(model, lambda: agent.actor.is_dead or agent.repeat_at_s is not None)
+        correct_all(model)
+        judge(model)
+
+
 def test_two_units_that_are_removed_at_once_leave_a_majority_with_room(tmp_path: Path) -> None:
     with begin_story(3, tmp_path, WholeModel, units=4) as model:
         agents = list(model.agents.values())

@@ -110,6 +110,10 @@ def decide_leave(facts: Facts) -> LeaveDecision:
         return LeaveDecision(Farewell.STOP, reason="a restore or a rebuild replaces the members")
     if facts.engine.data is DataState.FOREIGN:
         return LeaveDecision(Farewell.STOP, reason="its data is not this cluster's")
+    is_alone = facts.view is None and not facts.has_shown_members
+    if facts.engine.data is DataState.UNMOUNTED and is_alone:
+        reason = "its storage may have the only copy of the data, and is not mounted: mount it"
+        return LeaveDecision(Farewell.RETRY, reason=reason)
     if facts.engine.data is not DataState.OURS and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
     view = facts.view
