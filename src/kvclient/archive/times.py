@@ -3,35 +3,23 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime, timezone
+from contextlib import suppress
+from datetime import datetime, timedelta, timezone
 from typing import Final
 
-_SHORT_OFFSET: Final = re.compile(r"(?<=\d)([+-]\d\d)(\d\d)?$")
-_FRACTION: Final = re.compile(r"[.,](\d+)")
-_MISREAD: Final = re.compile(r"\d\d(-(?!\d\d:\d\d$)|(:?\d\d)?[.,])")
-"""Python takes 14.03 for 14:00 and a fraction of a second, and 14-03 for 14:00 with an offset."""
+_TIME: Final = re.compile(
+    r"""(?P<year>\d{4}) (?P<dash>-?) (?P<month>\d\d) (?P=dash) (?P<day>\d\d) (?:T|\ +)
+    (?P<hour>\d\d) (?!-\d+$)  # 14-03 is more likely 14:03 than an offset
+    (?: (?P<colon>:?) (?P<minute>\d\d) (?: (?P=colon) (?P<second>\d\d) (?:[.,]\d+)? )? )?\ *
+    (?: (?P<offset>\+0\d|\+1[0-4]|-0\d|-1[0-2]) (?: :? (?P<offset_minutes>[0-5]\d) )?
+      | (?:\+0000\ )? UTC | Z )?""",
+    re.ASCII | re.IGNORECASE | re.VERBOSE,
+)
+"""What ``date``, logs and etcd write, with the offsets that there are on earth.
 
-
-def read_time(text: str) -> datetime:
-    """A day, perhaps with a time and an offset: what ``date``, logs and etcd write.
-
-    Raises:
-        ValueError: it is something else.
-    """
-    return datetime.fromisoformat(" ".join(_in_one_form(text)).rstrip())
-
-
-def _in_one_form(text: str) -> tuple[str, str]:
-    """Day and time in the one form that Python 3.10 reads; later versions know more."""
-    words = text.strip()
-    words = words[:-1].rstrip() + "+00:00" if words[-1:] in ("Z", "z") else words
-    words = words[:-3].rstrip() + "+00:00" if words.endswith("UTC") else words
-    date, _, clock = words.replace("T", " ", 1).partition(" ")
-    clock = clock.replace(" ", "")
-    if _MISREAD.match(clock):
-        raise ValueError("a colon is missing")
-    clock = _SHORT_OFFSET.sub(lambda found: f"{found[1]}:{found[2] or '00'}", clock)
-    return date, _FRACTION.sub(lambda found: f".{found[1][:6]:0<6}", clock)
+``datetime.fromisoformat`` takes more, and misreads it: 14.03 as 14:00, 02:03:20.5 PM UTC as 02:03:20.
+"""
+_FIELDS: Final = ("year", "month", "day", "hour", "minute", "second")
 
 
 def parse_time(text: str) -> int:
@@ -40,16 +28,18 @@ def parse_time(text: str) -> int:
     Raises:
         ValueError: anything else; says how to write it.
     """
-    try:
-        date, clock = _in_one_form(text)
-        found = datetime.fromisoformat(f"{date} {clock or '-'}")
-        found = found if found.tzinfo else found.replace(tzinfo=timezone.utc)
-        return int(found.astimezone(timezone.utc).timestamp())
-    except (ValueError, OverflowError):
-        raise ValueError(
-            f"{text!r} is no time: write it like 2026-12-18 14:03:20, which is UTC, or with an "
-            "offset like 2026-12-18 15:03:20+01:00"
-        ) from None
+    if found := _TIME.fullmatch(text.strip()):
+        year, month, day, hour, minute, second = (int(found[name] or 0) for name in _FIELDS)
+        hours = found["offset"] or "+00"
+        minutes = hours[0] + (found["offset_minutes"] or "00")
+        zone = timezone(timedelta(hours=int(hours), minutes=int(minutes)))
+        with suppress(ValueError, OverflowError):
+            moment = datetime(year, month, day, hour, minute, second, tzinfo=zone)
+            return int(moment.astimezone(timezone.utc).timestamp())
+    raise ValueError(
+        f"{text!r} is no time: write it like 2026-12-18 14:03:20, which is UTC, or with an "
+        "offset like 2026-12-18 15:03:20+01:00"
+    )
 
 
 def format_time(second: int) -> str:

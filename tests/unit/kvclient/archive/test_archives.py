@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-from itertools import count
+from contextlib import suppress
+from datetime import datetime, timedelta, timezone
+from itertools import count, product
 from pathlib import Path
 from types import FrameType
 
@@ -24,7 +26,7 @@ from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain
 from kvclient.archive.collector import Collector, Look
 from kvclient.archive.folder import History, drop_partial, list_spans, read_end, write_segment
-from kvclient.archive.times import format_time, parse_time, read_time
+from kvclient.archive.times import format_time, parse_time
 from kvclient.archive.verification import Verified, verify
 from raftkvctl.past.archived import Continuation
 from raftkvctl.past.states import open_history, read_archived
@@ -68,6 +70,8 @@ def keep(
         ("2026-12-18 14:03:20,602", 1797602600),
         ("2026-12-18T14:03:20.123456789Z", 1797602600),
         ("2026-12-18T15:03:20.5 +01", 1797602600),
+        ("2026-12-18 14:03:20.5 +0000 UTC", 1797602600),
+        ("20261218T103320-0330", 1797602600),
     ],
 )
 def test_times_are_utc_unless_they_say_otherwise(text: str, second: int) -> None:
@@ -83,11 +87,36 @@ def test_what_is_no_time_is_refused_with_an_example(text: str) -> None:
         parse_time(text)
 
 
-@pytest.mark.parametrize("clock", ["14.03", "14,03", "14-03", "14:03.20", "1403.20", "14.03.20"])
-def test_a_time_without_its_colons_is_not_taken_for_another_one(clock: str) -> None:
-    for read in (parse_time, read_time):
-        with pytest.raises(ValueError, match=r"is no time|colon"):
-            read(f"2026-12-18 {clock}")
+@pytest.mark.parametrize(
+    "clock",
+    [
+        *("14.03", "14,03", "14-03", "14:03.20", "1403.20", "14.03.20", "14:03-20", "14 3 2"),
+        *("02:03:20.367 PM UTC", "02:03p+01:00", "14:03:20+05.5", "14:03:20+0575"),
+        *("14:03:20.5 +0100 UTC", "14:03:20.5 \N{MINUS SIGN}01:00 UTC"),
+    ],
+)
+def test_a_time_in_another_form_is_not_taken_for_another_time(clock: str) -> None:
+    with pytest.raises(ValueError, match="is no time"):
+        parse_time(f"2026-12-18 {clock}")
+
+
+def test_times_are_read_right_or_refused_however_they_are_written() -> None:
+    clocks = [f"%H{mark}%M{rest}%S" for mark in ":.- " for rest in ":.- "]
+    clocks += ["%H%M%S", "%I:%M:%S{fraction} %p", "%I:%M:%S{fraction}%p"]
+    zones = ["%z", "{colon}", "{decimal}", "%z UTC", "GMT%z", "UTC{colon}", "%Z"]
+    read = 0
+    for minutes, clock, fraction, gap, zone in product(
+        (-720, -210, -30, 0, 60, 330, 840), clocks, ("", ".367", ",5"), ("", " "), zones
+    ):
+        offset = timezone(timedelta(minutes=minutes), "CET" if minutes else "UTC")
+        moment = datetime.fromtimestamp(1797602600, offset)
+        form = f"%Y-%m-%d {clock}{'' if '{' in clock else fraction}{gap}{zone}"
+        colon, decimal = moment.isoformat()[-6:], f"{minutes / 60:+05.1f}"
+        text = moment.strftime(form.format(fraction=fraction, colon=colon, decimal=decimal))
+        with suppress(ValueError):
+            assert parse_time(text) == 1797602600, text
+            read += 1
+    assert read > 100
 
 
 def test_a_whole_hour_may_have_an_offset_with_a_colon() -> None:
