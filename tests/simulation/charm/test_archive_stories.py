@@ -256,24 +256,30 @@ class Story:
             assert part == found or not self.archive.has_key(longer)
 
     def check_loss(self, found: Restorable, folder: Path) -> None:
-        """An object is lost or damaged: a restore that needs it says so, and no other one minds."""
+        """An object is lost or damaged: a restore goes as far as the others reach, or says how far."""
         span = self.rng.choice(found.chain)
         name, objects = found.segments[span], dict(self.store.objects)
-        for other, one in found.segments.items():  # none stands in for it
-            if other not in found.chain:
-                self.store.objects.pop(one, None)
-        if set(self.archive.list_segments(found.history)) == set(found.chain):
-            self.store.objects[name] = b""
-            if span != found.chain[-1] and self.rng.random() < 0.5:
-                del self.store.objects[name]
-            folder.mkdir()
-            is_spare = span == found.chain[0] and find_chain(found.chain[1:], found.base.revision)
-            if is_spare or self.archive.list_segments(found.history).get(span, name) != name:
+        self.store.objects[name] = self.rng.choice((b"", objects[name][:-1]))
+        if span != found.chain[-1] and self.rng.random() < 0.3:
+            del self.store.objects[name]
+        left = self.archive.list_segments(found.history)
+        usable = [
+            other
+            for other, one in left.items()
+            if one != name and self.archive.has_key(replace(found, chain=(other,), segments=left))
+        ]
+        last = find_end(find_chain(usable, found.base.revision))
+        folder.mkdir()
+        if last < found.last_revision:
+            rest = f"is revision {last}$"
+            rest += "|alone restores that snapshot$" if last <= found.base.revision else ""
+            with pytest.raises(NeedsOperator, match=rest):
                 self.archive.fetch(found, folder, revision=found.last_revision)
-            else:
-                with pytest.raises(NeedsOperator, match="the last that can be reached") as refusal:
-                    self.archive.fetch(found, folder, revision=found.last_revision)
-                assert span.first - 1 <= int(str(refusal.value).split()[-1]) < span.last
+        if last > found.base.revision:
+            self.archive.fetch(found, folder, revision=last)
+            own = self.snapshots[found.base.snapshot_id]
+            changes = History(folder, found.base.revision).rows(last, *own[-1:])
+            assert [*own, *changes] == self.histories[found.history][: last - 1]
         self.store.objects = objects
 
     def restore_to(self, point: Point) -> list[Row] | None:

@@ -831,3 +831,20 @@ def test_a_time_needs_a_bucket(bench):
     b = bench()
     with pytest.raises(testing.ActionFailed, match="relate s3-parameters"):
         act(b, b.found(), "restore", revision=5)
+
+
+def test_other_segments_stand_in_for_a_damaged_one(store, tmp_path):
+    """Those that were joined stay in the bucket until the next join."""
+    for span in ((11, 14), (15, 20)):
+        store.objects[f"app/changes/1/{name_segment(*span)}"] = make_segment(*span)
+    store.objects[f"app/changes/1/{name_segment(11, 20)}"] = make_segment(11, 20)[:-1]
+    archive = ArchiveStore(store, "app")
+    archive.fetch(archive.choose(Point(revision=19)), tmp_path, revision=19)
+    assert list_spans(tmp_path) == [(1, 10), (11, 14), (15, 20)]
+
+
+def test_a_refusal_suggests_no_revision_that_is_refused_as_well(store, tmp_path):
+    store.objects[f"app/changes/1/{name_segment(21, 30)}"] = b""
+    archive = ArchiveStore(store, "app")
+    with pytest.raises(NeedsOperator, match=r"; id=app/etcd-snapshot-2.tar.gz alone restores"):
+        archive.fetch(archive.choose(Point(revision=25)), tmp_path, revision=25)

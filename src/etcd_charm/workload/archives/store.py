@@ -345,25 +345,26 @@ class ArchiveStore:
         rebuild has taken it from the next one.
 
         The archiver goes on meanwhile: a segment may be gone that was there, and a joined one has it.
+        One that is damaged, or has another key, counts as missing: others may have its changes.
 
         Raises:
-            NeedsOperator: one is missing or damaged, or there is another key, or no room.
+            NeedsOperator: changes are missing, or there is no room.
         """
         reached = 0
+        unusable: dict[str, str] = {}
         while True:
             segments = self.list_segments(found.history)
-            chain = find_chain(segments, max(found.base.revision, reached))
+            usable = (span for span, name in segments.items() if name not in unusable)
+            chain = find_chain(usable, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             lasts = {segments[span]: span.last for span in chain}
-            has_spare = not reached and any(s.first <= found.base.revision + 1 for s in chain[1:])
             try:
                 for name, data in self._objects.read_all(names):
-                    if has_spare and name == names[0] and not self._decode(name, data):
-                        continue  # the snapshot and the next one have its changes
                     try:
                         header, opened = _cut(name, self._open(name, data), lasts[name])
                     except NeedsOperator as need:
-                        raise _end_at(found, reached, str(need)) from need
+                        unusable[name] = str(need)
+                        break
                     if second and 0 < found.ended_s < header.last_second:
                         if last := _find_last_seen(name, opened, found.ended_s):
                             _keep(target, *_cut(name, opened, last))
@@ -373,26 +374,24 @@ class ArchiveStore:
                     if has_second or 0 < revision <= header.last:
                         return
                     reached = header.last
+                else:
+                    break
             except NeedsOperator:
                 if lasts.keys() <= set(self.list_segments(found.history).values()):
                     raise
-            else:
-                break
         end = max(found.base.revision, reached)
-        if (revision or second) and (after := [one.first for one in segments if one.last > end]):
-            raise _end_at(found, end, f"the bucket lacks revisions {end + 1} to {min(after) - 1}")
+        if after := min((span for span in segments if span.last > end), default=None):
+            lack = f"the bucket lacks revisions {end + 1} to {after.first - 1}"
+            if revision or second or segments[after] in unusable:
+                raise _end_at(found.base, reached, unusable.get(segments[after], lack))
 
     def _read_segment(self, name: str) -> Segment | None:
-        """Return a segment of the bucket, as `_decode` does.
+        """Return a segment of the bucket; nothing if it is damaged, or has another key.
 
         Raises:
             NeedsOperator: it is not there, or the bucket does not answer.
         """
         ((_, data),) = self._objects.read_all((name,))
-        return self._decode(name, data)
-
-    def _decode(self, name: str, data: bytes) -> Segment | None:
-        """Return a segment; nothing if it is damaged, or has another key."""
         with suppress(NeedsOperator, SegmentError):
             return decode_segment(self._open(name, data))
         return None
@@ -440,20 +439,21 @@ def _naming(name: str) -> Iterator[None]:
         raise NeedsOperator(f"{name} {error}") from error
 
 
-def _end_at(found: Restorable, revision: int, reason: str) -> NeedsOperator:
-    """Say why the changes that follow a snapshot are of no use after a revision."""
-    base = found.base
+def _end_at(base: Base, revision: int, reason: str) -> NeedsOperator:
+    """Say why the changes that follow a snapshot are of no use after a revision, and what is left."""
+    if revision < base.last_revision:
+        return NeedsOperator(f"{reason}; id={base.snapshot_id} alone restores that snapshot")
     return NeedsOperator(
-        f"{reason}; the last that can be reached from {base.snapshot_id} is revision "
-        f"{max(base.last_revision, revision)}"
+        f"{reason}; the last that can be reached from {base.snapshot_id} is revision {revision}"
     )
 
 
 def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
-    """Return a segment without the revisions after one: they are of another history."""
+    """Verify a segment, and return it without the revisions after one: they are of another history."""
     with _naming(name):
-        if decode_header(segment).last > last:
-            segment = cut_segment(decode_segment(segment), last)
+        whole = decode_segment(segment)
+        if whole.header.last > last:
+            segment = cut_segment(whole, last)
         return decode_header(segment), segment
 
 
