@@ -241,9 +241,9 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
 
 
 def find_usual_clock(members: Sequence[MemberHistory]) -> int:
-    """By how many milliseconds most members' clocks are ahead of who asks."""
+    """By how many milliseconds most members' clocks are ahead of who asks, who decides a tie."""
     told = sorted(one.ahead_ms for one in members if one.ahead_ms is not None)
-    return told[len(told) // 2] if told else 0
+    return min(told[(len(told) - 1) // 2], told[len(told) // 2], key=abs) if told else 0
 
 
 def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:

@@ -186,6 +186,14 @@ def test_the_clock_that_differs_is_named_and_its_samples_get_the_right_time(own_
     assert members[0].samples == cluster()[0].samples
 
 
+@pytest.mark.parametrize("ahead_ms", [3_600_000, -3_600_000])
+def test_of_two_clocks_the_one_is_named_that_differs_from_who_asks(ahead_ms: int) -> None:
+    members = cluster()
+    members[0].ahead_ms, members[1].ahead_ms = ahead_ms, 0
+    assert [problem.member for problem in compare_clocks(members, 5)] == ["m1"]
+    assert members[1].samples == cluster()[1].samples
+
+
 def test_who_was_set_keeps_the_times_of_its_samples() -> None:
     members = cluster(clock_jump_ms=-120_000)
     members[0].ahead_ms, members[1].ahead_ms, members[2].ahead_ms = -120_000, 0, 0
