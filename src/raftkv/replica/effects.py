@@ -84,6 +84,8 @@ class Rejected:
     waiters: Sequence[object]
     reason: Rejection
     detail: str = ""
+    is_proposal: bool = True
+    """If not, they wait for a read, an answer about a lease, or another leader."""
 
 
 class Effects:

@@ -258,9 +258,8 @@ class Replica(ReplicaViews):
 
     def _reject_pending(self) -> None:
         reads = self._drop_rounds(self._reads.drain())
-        waiters = [*self._proposals.drain(), *reads, *self._leases.drain()]
-        if waiters:
-            self._reject(waiters, Rejection.REMOVED)
+        self._reject(self._proposals.drain(), Rejection.REMOVED)
+        self._turn_away([*reads, *self._leases.drain()], Rejection.REMOVED)
 
     def _note_leadership(self) -> None:
         state = self._core.state
@@ -290,10 +289,10 @@ class Replica(ReplicaViews):
         if expired:
             known = self._core.state.leader_id != NO_MEMBER
             reason = Rejection.LEADER_CHANGED if known else Rejection.NO_LEADER
-            self._reject(expired, reason)
+            self._turn_away(expired, reason)
         failed = self._transfers.expire(self._tick)
         if failed:
-            self._reject(failed, Rejection.TRANSFER_FAILED)
+            self._turn_away(failed, Rejection.TRANSFER_FAILED)
 
     def _take_peer_message(self, received: PeerMessage) -> None:
         message = received.message
@@ -437,11 +436,15 @@ class Replica(ReplicaViews):
         if waiters:  # no client waits for this member's own changes
             self._effects.rejected.append(Rejected(waiters, reason, detail))
 
+    def _turn_away(self, waiters: Sequence[object], reason: Rejection) -> None:
+        if waiters:
+            self._effects.rejected.append(Rejected(waiters, reason, is_proposal=False))
+
     # ---- reads and transfers ---------------------------------------------------------
 
     def _take_read(self, read: Read) -> None:
         if self._applier.is_removed:
-            self._reject(read.waiters, Rejection.REMOVED)
+            self._turn_away(read.waiters, Rejection.REMOVED)
             return
         tick = self._tick
         self._reads.gather([(tick, waiter) for waiter in read.waiters])
@@ -454,9 +457,9 @@ class Replica(ReplicaViews):
         rows = tuple((int(question.kind), question.lease_id) for question in questions)
         state = self._core.state
         if self._applier.is_removed:
-            self._reject(waiters, Rejection.REMOVED)
+            self._turn_away(waiters, Rejection.REMOVED)
         elif state.leader_id == NO_MEMBER:
-            self._reject(waiters, Rejection.NO_LEADER)
+            self._turn_away(waiters, Rejection.NO_LEADER)
         elif state.leader_id == self.member_id:
             self._gather_round(NO_MEMBER, 0, rows, waiters)
         else:
@@ -480,7 +483,7 @@ class Replica(ReplicaViews):
     def _receive_lease_reply(self, message: LeaseReply) -> None:
         waiters = self._leases.take(message.sequence)
         if len(message.rows) != len(waiters):
-            self._lose(waiters)  # it does not lead any more
+            self._turn_away(waiters, Rejection.LEADER_CHANGED)  # it does not lead any more
             return
         answers = [LeaseAnswer(*row) for row in message.rows]
         self._effects.lease_answers.extend(zip(waiters, answers, strict=True))
@@ -507,7 +510,7 @@ class Replica(ReplicaViews):
             if leads and waiter.term == self._core.state.term:
                 self._answer_round(waiter)
             elif waiter.origin == NO_MEMBER:
-                self._lose(waiter.waiters)
+                self._turn_away(waiter.waiters, Rejection.LEADER_CHANGED)
             else:
                 origin = MemberId(waiter.origin)
                 self._core.state.outputs.send(origin, LeaseReply(waiter.sequence, ()))
@@ -559,7 +562,7 @@ class Replica(ReplicaViews):
     def _take_transfer(self, wanted: TransferLeadership) -> None:
         state = self._core.state
         if state.leader_id == NO_MEMBER or wanted.to not in state.voters:
-            self._reject((wanted.waiter,), Rejection.TRANSFER_FAILED)
+            self._turn_away((wanted.waiter,), Rejection.TRANSFER_FAILED)
         elif state.leader_id == wanted.to:
             self._effects.membership_done.append(wanted.waiter)
         else:

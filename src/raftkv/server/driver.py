@@ -68,6 +68,7 @@ from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.space import Space
 from raftkv.server.disks.threads import LogThread
+from raftkv.server.failures import notify_failed
 from raftkv.server.following.part import Following
 from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
@@ -359,8 +360,7 @@ class Driver:
         for command in effects.propose:
             self.propose(command, self._own_waiter(command))
         for rejection in effects.rejected:
-            self.figures.proposals_failed += len(rejection.waiters)
-            notify_rejected(rejection)
+            notify_failed(rejection, self.figures)
         self._deliver()
         if effects.trim_log_to is not None:
             self._trim(effects.trim_log_to, effects.keep_log_after)
@@ -434,7 +434,7 @@ class Driver:
     def _note_leader(self) -> None:
         leader = self.replica.leader_id
         _LOG.info("raft term %d, leader %x", self.replica.term, leader)
-        notify_rejected(Rejected(self._held.end_term(), Rejection.LEADER_CHANGED))
+        notify_failed(Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self.figures)
         if leader != NO_MEMBER:
             self.tell_time()
             self.figures.leader_changes += 1
@@ -471,10 +471,9 @@ class Driver:
         while self._parked and self._parked[0][0] <= now:
             expired.append(self._parked.popleft()[2])
         if expired:
-            notify_rejected(Rejected(expired, Rejection.NO_LEADER))
+            notify_failed(Rejected(expired, Rejection.NO_LEADER), self.figures)
         if refused := self._held.take_refused(now):
-            self.figures.proposals_failed += len(refused)
-            notify_rejected(Rejected(refused, Rejection.OVERLOADED))
+            notify_failed(Rejected(refused, Rejection.OVERLOADED), self.figures)
 
     def read(self, waiter: Waiter) -> None:
         """Answer after a read round."""

@@ -9,12 +9,16 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from kvclient import RequestError
-from tests.kit.servers import Cluster
+from etcdwire import messages as m
+from etcdwire.protobuf import encode
+from kvclient import KvClientError, RequestError
+from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
 ETCD = Path(__file__).resolve().parents[2] / "fixtures" / "etcd-3.4.23-metrics.txt"
@@ -138,6 +142,26 @@ def test_what_etcds_alerts_compare_has_etcds_meaning(tmp_path: Path) -> None:
             10,
             "each heartbeat to a member that is down is a failure",
         )
+
+
+def test_writes_without_a_leader_count_as_failed_and_reads_do_not(tmp_path: Path) -> None:
+    """``diagnose`` tells this number. A restarted member also tries in vain to publish its URLs."""
+    with Cluster("raftkv", tmp_path, size=2) as cluster:
+        cluster.kill()
+        member = cluster.members[0]
+        member.start()
+        count = partial(member.read_metric, "etcd_server_proposals_failed_total")
+        with cluster.client([member.client_url]) as client:
+            client.status()
+            with closing(client.dial()) as connection:
+                for method, request, failed in (
+                    (b"KV/Range", m.RangeRequest(b"k"), 0),
+                    (b"Lease/LeaseTimeToLive", m.LeaseTimeToLiveRequest(1), 0),
+                    (b"KV/Put", m.PutRequest(b"k"), 1),
+                ):
+                    with pytest.raises(KvClientError, match="no leader"):
+                        connection.unary(b"/etcdserverpb." + method, encode(request), PATIENT_S)
+                    assert count() == failed, method
 
 
 def failures(url: str) -> list[int]:

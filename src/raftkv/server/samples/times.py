@@ -107,9 +107,8 @@ class RevisionTimes:
         """Never called for a read."""
 
     def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
-        """The leader was lost: ask again. For ``diagnose`` no client has waited in vain."""
+        """The leader was lost: ask again."""
         self._is_asking = False
-        self._host.figures.proposals_failed -= 1
 
     def ready(self) -> None:
         """This member has all that was there when it asked."""
