@@ -223,7 +223,10 @@ class Story:
 
     def drop(self) -> None:
         before = self.archive.list_continued()
+        copy = f"app/changes/{self.history}.bak/{name_segment(2, 2)}"  # an operator's
+        self.store.objects[copy] = b""
         self.archive.drop_outdated(self.history, KEPT)
+        assert copy in self.store.objects
         kept = sorted(self.snapshots)[-KEPT:]
         for one, left in zip(before, self.archive.list_continued(), strict=False):
             assert one.base.snapshot_id not in kept or one.last_revision == left.last_revision

@@ -214,6 +214,14 @@ def test_changes_go_when_no_snapshot_that_is_kept_needs_them(store):
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}, "none says where it is"
 
 
+@pytest.mark.parametrize("folder", ["1.bak", "1 copy", "saved"])
+def test_a_folder_that_somebody_else_has_made_is_left_alone(store, folder):
+    name = f"app/changes/{folder}/{name_segment(1, 10)}"
+    store.objects[name] = make_segment(1, 10)
+    ArchiveStore(store, "app").drop_outdated("1", 2)
+    assert name in store.objects
+
+
 def test_segments_are_encrypted_like_snapshots(store, tmp_path):
     data = make_segment(31, 40)
     archive = ArchiveStore(store, "app", KEY)

@@ -175,6 +175,8 @@ class ArchiveStore:
         folders: Folders = {}
         for name in self._objects.list_names(f"{self._folder}/{CHANGES}"):
             history, _, file = name.partition("/")
+            if parse_history(history) is None:  # somebody's copy, for instance
+                continue
             segments = folders.setdefault(history, {})
             if span := parse_name(file.removesuffix(ENCRYPTED)):
                 segments[span] = self._name(name)
