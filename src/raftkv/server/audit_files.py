@@ -22,6 +22,8 @@ READ_BYTES: Final = 64 << 10
 """What a damaged archive may keep of the bytes before the damage."""
 HEAD_BYTES: Final = 40
 """Have the time of the first line, and no line is shorter."""
+TRIES: Final = 3
+"""For one piece, while files get other names."""
 UNREAD_SUFFIXES: Final = (".xz", ".bz2", ".zst", ".lz4", ".lzma", ".lzo", ".zip", ".Z")
 """Other ways in which logrotate may compress."""
 
@@ -83,26 +85,35 @@ class AuditFiles:
             OSError: the disk does not give it, or it was rotated.
         """
         unwritten = 0 if file_id else self._count_unwritten()
-        found = self._search(wanted, since_ms, file_id, offset)
-        return replace(found, dropped=found.dropped + unwritten)
+        for _ in range(TRIES):
+            files = self._list(since_ms)
+            with contextlib.suppress(FileNotFoundError):
+                found = self._search(files, wanted, since_ms, file_id, offset)
+                # Otherwise the list may have lacked a file, or a name has led to another one.
+                if self._list(since_ms) == files:
+                    return replace(found, dropped=found.dropped + unwritten)
+        raise RotatedError
 
-    def _search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> Found:
-        files = self._list(since_ms)
-        if not files:
-            return Found([])
+    def _search(
+        self,
+        files: list[tuple[int, Path]],
+        wanted: Range,
+        since_ms: int,
+        file_id: int,
+        offset: int,
+    ) -> Found:
         place = next((at for at, (number, _) in enumerate(files) if number == file_id), None)
         if place is None:
             if file_id:
                 raise RotatedError
+            if not files:
+                return Found([])
             place = 0
         number, path = files[place]
         unpacking = None
         if path.suffix == ".gz":
             unpacking = self._paused.pop((number, offset), None) or _Unpacking()
-        try:
-            text, is_damaged = _read_piece(path, offset, unpacking)
-        except FileNotFoundError:
-            raise RotatedError from None
+        text, is_damaged = _read_piece(path, offset, unpacking)
         lines, dropped = find_changes(text, wanted), count_dropped(text, since_ms)
         if text and not is_damaged:
             if unpacking:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import gzip
+import os
 import random
+from contextlib import suppress
+from itertools import count, pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from raftkv.server import audit_files
-from raftkv.server.audit_files import AuditFiles
+from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkv.server.audit_log import next_place
 
 NOON_S = 1_800_014_400
@@ -78,3 +82,44 @@ def test_an_archive_is_unpacked_once(
         pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
     assert len(pieces) > 3
     assert [line for piece in pieces for line in piece.lines] == lines
+
+
+@pytest.mark.parametrize("is_shifted", [False, True], ids=["by size", "by logrotate"])
+def test_a_rotation_at_any_moment_of_a_search_hides_no_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_shifted: bool
+) -> None:
+    lines = [b'{"revision":%d,"method":"Put","key":"k"}' % number for number in range(3)]
+    path_open = Path.open
+
+    def search(folder: Path, moment: int) -> tuple[list[bytes], bool]:
+        """Also whether the search has opened so many files."""
+        names = ["audit.log", "audit.log.1", "audit.log.2", "audit.log.3"]
+        for age, (name, line) in enumerate(zip(names, lines, strict=False)):
+            (folder / name).write_bytes(line)
+            os.utime(folder / name, (NOON_S - age, NOON_S - age))
+        moves = list(pairwise(names))[::-1] if is_shifted else [("audit.log", "audit.log-full")]
+        opened = count()
+
+        def rotate_and_open(path: Path, *arguments: Any, **options: Any) -> Any:
+            if next(opened) == moment:
+                for old, new in moves:
+                    (folder / old).rename(folder / new)
+                (folder / "audit.log").touch()
+                os.utime(folder / "audit.log", (NOON_S + 1, NOON_S + 1))
+            return path_open(path, *arguments, **options)
+
+        files = AuditFiles(str(folder / "audit.log"))
+        with monkeypatch.context() as patch:
+            patch.setattr(Path, "open", rotate_and_open)
+            pieces = [files.search((b"k", b""), 0, 0, 0)]
+            while (last := pieces[-1]).next_file_id:
+                pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
+        return [line for piece in pieces for line in piece.lines], next(opened) > moment
+
+    for moment in count():
+        (folder := tmp_path / str(moment)).mkdir()
+        with suppress(RotatedError):  # raftkvctl then asks again
+            found, has_rotated = search(folder, moment)
+            assert found == lines, moment
+            if not has_rotated:
+                break
