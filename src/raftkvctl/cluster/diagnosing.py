@@ -14,7 +14,7 @@ from etcdwire.errors import Code
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from kvclient import KvClientError, RequestError
 from kvclient.archive.phases import read_part
-from kvclient.archive.times import format_time, parse_time
+from kvclient.archive.times import format_time, read_time
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosis import (
     WRONG_CLOCK_MS,
@@ -111,10 +111,12 @@ def find_span(since: str, at: str, now_ms: int) -> tuple[int, int]:
     """
     if at:
         try:
-            at_ms = parse_time(at) * 1000
+            moment = read_time(at)
         except ValueError:
             text = f'--at={at!r} is no time: write "2026-12-18 02:10", which is UTC, or an offset behind'
             raise UsageError(text) from None
+        moment = moment if moment.tzinfo else moment.replace(tzinfo=timezone.utc)
+        at_ms = int(moment.timestamp() * 1000)
         return at_ms - AROUND_MS, at_ms + AROUND_MS
     found = re.fullmatch(r"(\d+)([smh])", since)
     if found is None:

@@ -26,7 +26,7 @@ from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain
 from kvclient.archive.collector import Collector, Look
 from kvclient.archive.folder import History, drop_partial, list_spans, read_end, write_segment
-from kvclient.archive.times import format_time, parse_time
+from kvclient.archive.times import format_time, parse_time, read_time
 from kvclient.archive.verification import Verified, verify
 from raftkvctl.past.archived import Continuation
 from raftkvctl.past.states import open_history, read_archived
@@ -117,6 +117,11 @@ def test_times_are_read_right_or_refused_however_they_are_written() -> None:
             assert parse_time(text) == 1797602600, text
             read += 1
     assert read > 100
+
+
+def test_a_day_alone_and_a_fraction_are_read() -> None:
+    assert read_time("2026-12-18").isoformat() == "2026-12-18T00:00:00"
+    assert read_time("2026-12-18 14:03:20.25-0330").isoformat().endswith("20.250000-03:30")
 
 
 def test_a_whole_hour_may_have_an_offset_with_a_colon() -> None:
