@@ -162,6 +162,7 @@ def test_writes_without_a_leader_count_as_failed_and_reads_do_not(tmp_path: Path
                     with pytest.raises(KvClientError, match="no leader"):
                         connection.unary(b"/etcdserverpb." + method, encode(request), PATIENT_S)
                     assert count() == failed, method
+        assert member.read_metric("etcd_server_read_indexes_failed_total") >= 2
 
 
 def failures(url: str) -> list[int]:

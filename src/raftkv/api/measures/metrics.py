@@ -93,7 +93,7 @@ FIGURES: Final = (
     Figure(
         "etcd_server_read_indexes_failed_total",
         "counter",
-        "Linearizable reads that ended without an answer.",
+        "Linearizable reads and questions about leases that ended without an answer.",
         lambda h: h.figures.reads_failed,
     ),
     Figure(
