@@ -148,8 +148,10 @@ class Leases:
         """Numbers of an earlier life are not used again: its answers may still be under way."""
         self._undoing: dict[int, int] = {}
         """Leases whose checkpoint is being undone, and when to propose that again: it may get lost."""
-        self.decided: dict[bytes, list[Lease]] = {}
-        """This leader's commands that ``review`` has yet to see, and the leases that they mean."""
+        self.decided: dict[bytes, list[list[Lease]]] = {}
+        """This leader's commands that ``review`` has yet to see, and the leases that they mean. After a
+        long turn the same one may be decided again before that.
+        """
         self.rounds_count = 0
         """Rounds among the pending reads."""
 
@@ -188,8 +190,18 @@ class Leases:
         return commands
 
     def _decide(self, command: bytes, lease_ids: Iterable[int]) -> bytes:
-        self.decided[command] = list(map(self._lessor().leases.__getitem__, lease_ids))
+        meant = list(map(self._lessor().leases.__getitem__, lease_ids))
+        self.decided.setdefault(command, []).append(meant)
         return command
+
+    def _take_meant(self, command: bytes) -> Sequence[Lease]:
+        """The leases of the oldest decision for a command; none if it is a client's."""
+        decisions = self.decided.get(command)
+        if decisions is None:
+            return ()
+        if len(decisions) == 1:
+            del self.decided[command]
+        return decisions.pop(0)
 
     def _decide_checkpoint(self, left: list[tuple[int, int]]) -> bytes:
         return self._decide(encode_checkpoint(self._term, left), dict(left))
@@ -204,7 +216,7 @@ class Leases:
             grants.note(command)
         reviewed: list[bytes] = []
         for command in commands:
-            meant = self.decided.pop(command, ())
+            meant = self._take_meant(command)
             others = {lease.lease_id for lease in meant if grants.has_successor(lease)}
             reviewed.append(_leave_out(command, others) if others else command)
             grants.note(command)

@@ -81,6 +81,11 @@ class SlowDisk:
     def tick(self, count: int = 1) -> None:
         for _ in range(count):
             self.turn()
+            self.stall()
+
+    def stall(self, count: int = 1) -> None:
+        """Time passes, as in a long turn, before the leader's own commands are proposed."""
+        for _ in range(count):
             self.machine.now_ms += TICK_MS
             self._step(Tick(self.machine.now_ms))
 
@@ -107,6 +112,16 @@ def test_an_expiry_that_is_proposed_again_ends_no_later_lease() -> None:
     member.turn()
     member.propose(encode_grant(7, 600))
     member.tick(RETRY_MS // TICK_MS + 1)
+    member.sync()
+    assert member.list_granted() == {7: 600}
+
+
+def test_an_expiry_that_is_decided_twice_before_it_is_proposed_ends_no_later_lease() -> None:
+    member = with_expired()
+    member.stall(RETRY_MS // TICK_MS)
+    first, second = member.own
+    member.propose(first, encode_grant(7, 600))
+    member.propose(second)
     member.sync()
     assert member.list_granted() == {7: 600}
 
@@ -140,13 +155,17 @@ def test_every_lease_has_its_time_however_late_entries_are_applied(
     chance, member = random.Random(seed), SlowDisk()
     for _ in range(500):
         lease_id = chance.choice((7, 8))
-        way = chance.choice(("grant", "grant", "revoke", "tick", "tick", "sync"))
+        way = chance.choice(("grant", "grant", "revoke", "tick", "tick", "stall", "own", "sync"))
         if way == "grant":
             member.propose(encode_grant(lease_id, chance.choice((2, 2, 10))))
         elif way == "revoke" and chance.random() < 0.3:
             member.propose(encode_revoke(lease_id))
         elif way == "tick":
             member.tick(chance.randrange(1, 5))
+        elif way == "stall":
+            member.stall(chance.randrange(1, 15))
+        elif way == "own" and member.own:
+            member.propose(member.own.pop(0))
         elif way == "sync":
             member.sync(chance.randrange(1, 12))
     member.sync()
