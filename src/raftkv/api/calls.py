@@ -258,11 +258,14 @@ def is_unidentified(host: Host, call: Call) -> bool:
 def read(host: Host, call: Call, answer: Callable[[Call], None]) -> None:
     """Call ``answer`` when the state is fresh enough, for methods that ask who calls.
 
-    This member may have lagged behind the moment when auth was enabled. Clients repeat the call then.
+    This member may have lagged behind a change of rights, or the moment when auth was enabled. The call
+    is repeated then, in the second case by its client: a refusal must not rest on former rights either.
     """
 
     def go_on(call: Call) -> None:
-        if is_unidentified(host, call):
+        identity = call.identity
+        is_outdated = identity is not None and identity.revision != host.machine.auth.revision
+        if is_outdated or is_unidentified(host, call):
             call.fail(AUTH_OLD_REVISION)
         else:
             answer(call)
@@ -275,12 +278,8 @@ def confirm_rights(host: Host, call: Call, proceed: Callable[[], None]) -> None:
 
     For changes that the log does not check: this member may lag behind the end of a right.
     """
-    identity = call.identity
 
     def go_on(call: Call) -> None:
-        if identity is not None and identity.revision != host.machine.auth.revision:
-            call.fail(AUTH_OLD_REVISION)
-            return
         note_done(call)
         try:
             proceed()

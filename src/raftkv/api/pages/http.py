@@ -54,6 +54,8 @@ class HttpRequest:
     """Of v2's users when that was checked; None while v2 asks for none."""
     checked_at: tuple[int, int] = (0, 0)
     """The revisions of both kinds of users when the sender's rights were checked; 0 while off."""
+    is_caught_up: bool = False
+    """Whether the sender would have been refused, and this member asked for news since."""
     feed: Feed | None = None
     """Only where ``streams_body`` says so."""
     accept_socket: AcceptSocket | None = None

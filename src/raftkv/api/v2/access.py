@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from etcdwire.errors import ApiError
-from raftkv.api.access import caller_of, identify
+from raftkv.api.access import caller_of, identify, when_caught_up
 from raftkv.api.calls import Identity
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest
@@ -106,12 +106,12 @@ def _admit_v2(
             request.v2_roles, request.v2_revision = roles, revision
             proceed()
         else:
-            deny(reply)
+            refuse(host, request, reply, proceed)
 
     pair = basic_of(request)
     if pair is None:
         if b"authorization" in request.headers:
-            _refuse(request, reply)
+            refuse(host, request, reply, proceed)
         else:
             name = request.common_name
             known(name if name in state.users else None)
@@ -120,7 +120,7 @@ def _admit_v2(
 
     def checked(is_right: bool) -> None:  # noqa: FBT001 - a callback
         if not is_right:
-            _refuse(request, reply)
+            refuse(host, request, reply, proceed)
         elif is_outdated(host, request):  # the check is slow: there may be no such user any more
             admit(host, request, reply, proceed)
         else:
@@ -143,11 +143,27 @@ def _check(
         reply.respond(503, (JSON,), b'{"message":"too many logins are waiting"}')
 
 
-def _refuse(request: HttpRequest, reply: HttpReply) -> None:
-    if request.path.startswith("/v2/keys"):
-        deny_key(reply)
+def refuse(
+    host: Host, request: HttpRequest, reply: HttpReply, proceed: Callable[[], None]
+) -> None:
+    """Answer 401, unless this member only lagged behind a right, a password or a login."""
+
+    def answer() -> None:
+        is_key = bool(request.checked_at[1]) and request.path.startswith("/v2/keys")
+        reply.respond(401, (JSON,), _KEY_DENIED if is_key else _DENIED)
+
+    def look_again() -> None:
+        # A login changes no revision. A password is slow to check, and the same as before.
+        if basic_of(request) is None or is_outdated(host, request):
+            admit(host, request, reply, proceed)
+        else:
+            answer()
+
+    if request.is_caught_up:
+        answer()
     else:
-        deny(reply)
+        request.is_caught_up = True
+        when_caught_up(host, look_again)
 
 
 def _admit_v3(
@@ -158,9 +174,9 @@ def _admit_v3(
         try:
             identity = identify(host, caller_of(request.headers, request.common_name))
         except ApiError:
-            deny(reply)
+            refuse(host, request, reply, proceed)
             return
-        _admit(request, reply, identity, proceed)
+        _admit(host, request, reply, identity, proceed)
         return
 
     def checked(is_right: bool) -> None:  # noqa: FBT001 - a callback
@@ -168,9 +184,9 @@ def _admit_v3(
         if is_right and is_outdated(host, request):  # the password may be another one by now
             admit(host, request, reply, proceed)
         elif is_right and (rights := auth.rights_of(pair[0])) is not None:
-            _admit(request, reply, Identity(pair[0], auth.revision, rights), proceed)
+            _admit(host, request, reply, Identity(pair[0], auth.revision, rights), proceed)
         else:
-            deny(reply)
+            refuse(host, request, reply, proceed)
 
     user = host.machine.auth.users.get(pair[0])
     has_none = user is None or (user.options is not None and user.options.no_password)
@@ -178,7 +194,11 @@ def _admit_v3(
 
 
 def _admit(
-    request: HttpRequest, reply: HttpReply, identity: Identity, proceed: Callable[[], None]
+    host: Host,
+    request: HttpRequest,
+    reply: HttpReply,
+    identity: Identity,
+    proceed: Callable[[], None],
 ) -> None:
     rights = identity.rights
     changes = request.method not in ("GET", "HEAD")
@@ -191,14 +211,9 @@ def _admit(
         request.identity = identity
         proceed()
     else:
-        deny(reply)
+        refuse(host, request, reply, proceed)
 
 
 def deny(reply: HttpReply) -> None:
     """Answer as etcd's v2 does."""
     reply.respond(401, (JSON,), _DENIED)
-
-
-def deny_key(reply: HttpReply) -> None:
-    """Answer as etcd's v2 does for a key that its own users keep from the sender."""
-    reply.respond(401, (JSON,), _KEY_DENIED)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from etcdwire.errors import AUTH_OLD_REVISION, ApiError
+from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.json_v3 import JsonError, read_document
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
@@ -158,7 +158,7 @@ class _WriteWaiter:
         """Answer."""
         if isinstance(result, V2AuthError):
             _respond(self._host, self._reply, result.status, {"message": result.message})
-        elif result == AUTH_OLD_REVISION:  # permissions changed, nothing was done: retry
+        elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
             host, request, reply = self._host, self._request, self._reply
             admit(host, request, reply, lambda: handle(host, request, reply))
         elif isinstance(result, ApiError):

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from etcdwire.errors import AUTH_OLD_REVISION, ApiError
+from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.forms import FormError, parse_form
 from etcdwire.texts.json_v2 import NodeTexts, encode_error
 from raftkv.api.calls import UNREAD_BYTES_MAX
@@ -85,7 +85,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
         _respond_error(host, reply, error, 0)
         return
     if not _may(host, request, parameters):
-        v2_access.deny_key(reply)
+        v2_access.refuse(host, request, reply, partial(handle, host, request, reply))
         return
     if request.method in ("GET", "HEAD"):
         _get(host, request, reply, parameters)
@@ -428,7 +428,7 @@ class _WriteWaiter:
             _respond_event(self._host, self._reply, result, no_value=self._no_value)
         elif isinstance(result, V2Error):
             _respond_error(self._host, self._reply, result, result.index)
-        elif result == AUTH_OLD_REVISION:  # permissions changed, nothing was done: retry
+        elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
             request, reply = self._request, self._reply
             v2_access.admit(self._host, request, reply, lambda: handle(self._host, request, reply))
         elif isinstance(result, ApiError):
