@@ -227,7 +227,6 @@ class GuardedCall:
 
     def _attempt(self) -> None:
         host = self._host
-        self._attempts += 1
         self.identity = None
         if host.machine.auth.enabled and self._method.level is not Level.OPEN:
             try:
@@ -245,6 +244,7 @@ class GuardedCall:
             if self._method.level is Level.ROOT and not identity.rights.is_root:
                 raise PERMISSION_DENIED.copy()
             self.identity = identity
+        self._attempts += 1
         self._method.handler(host, self, self._data)
 
     def _again(self) -> None:

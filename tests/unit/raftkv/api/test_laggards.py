@@ -12,6 +12,7 @@ from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import Message
+from raftkv.api.access import ATTEMPTS_MAX, Caller
 from raftkv.api.host import Waiter
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.pages.plain import handle_v2
@@ -130,6 +131,18 @@ def make_pair(story: list[Change]) -> list[Laggard]:
 def test_calls_of_version_3(story: str, name: str, asked: Message) -> None:
     late, right = (member.call(name, asked, USER) for member in make_pair(STORIES[story]))
     assert (late.error, late.body) == (right.error, right.body)
+
+
+def test_a_call_that_has_waited_for_its_login_is_still_repeated() -> None:
+    member = secured(Laggard)
+    caller = Caller(f"text.{member.applied_index + 1}")
+    answer = member.call("Put", m.PutRequest(b"k"), caller)
+    for _ in range(ATTEMPTS_MAX):
+        member.run_later()
+    member.machine.tokens.assign(caller.token, "u")
+    member.news = GIVE
+    member.run_later()
+    assert answer.body is not None
 
 
 @pytest.mark.parametrize("story", V2_STORIES)
