@@ -33,8 +33,9 @@ class LeaseClock:
         "_known",
         "_last_ms",
         "_next_checkpoint",
-        "_noting",
         "_proposed",
+        "has_noted",
+        "noting",
         "now_ms",
     )
 
@@ -50,8 +51,10 @@ class LeaseClock:
         """
         self._proposed: set[int] = set()
         """Leases whose end has been proposed: nothing keeps them alive any more."""
-        self._noting: set[int] = set()
-        """Leases with a checkpoint that was proposed and not applied yet."""
+        self.noting: set[int] = set()
+        """Leases with a checkpoint that may not be applied yet."""
+        self.has_noted = False
+        """Whether one of them has changed. Only the log tells whether by that checkpoint."""
         self._known: dict[int, Lease] = {}
         """The lease that a deadline belongs to: an ID may be revoked and granted again."""
         self._heap: list[tuple[int, int]] = []
@@ -74,7 +77,7 @@ class LeaseClock:
         self._deadlines.clear()
         self._fresh.clear()
         self._proposed.clear()
-        self._noting.clear()
+        self.noting.clear()
         self._known = dict(lessor.leases)
         self._heap.clear()
         self._checkpoints.clear()
@@ -92,13 +95,14 @@ class LeaseClock:
         if not lessor.changed:
             return
         changed, lessor.changed = lessor.changed, []
-        self._noting.difference_update(changed)
+        self.has_noted |= not self.noting.isdisjoint(changed)
         for lease_id in changed:
             lease = lessor.leases.get(lease_id)
             if lease is None:
                 self._deadlines.pop(lease_id, None)
                 self._fresh.pop(lease_id, None)
                 self._proposed.discard(lease_id)
+                self.noting.discard(lease_id)
                 self._known.pop(lease_id, None)
                 self._next_checkpoint.pop(lease_id, None)
             elif lease.is_ending:
@@ -119,7 +123,7 @@ class LeaseClock:
 
     def is_noted(self, lease: Lease) -> bool:
         """Whether the next leader may give a lease less than its whole time."""
-        return lease.remaining_s < lease.granted_s or lease.lease_id in self._noting
+        return lease.remaining_s < lease.granted_s or lease.lease_id in self.noting
 
     def remaining_ms(self, lease_id: int) -> int | None:
         """How much is left; None when the lease is unknown."""
@@ -180,6 +184,6 @@ class LeaseClock:
             left_s = -(-(deadline - self.now_ms) // 1000)
             if left_s < lease.remaining_s - limits.CHECKPOINT_EVERY_MS // 2000:
                 due.append((lease_id, left_s))
-                self._noting.add(lease_id)
+                self.noting.add(lease_id)
             self._plan_checkpoint(lease)
         return due

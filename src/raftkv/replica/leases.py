@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from raftkv.lease.clock import LeaseClock
@@ -222,13 +223,28 @@ class Leases:
             grants.note(command)
         return reviewed
 
-    def answer(self, rows: Rows) -> tuple[list[LeaseAnswer] | None, list[bytes]]:
-        """Answers of a leader whose leadership is confirmed.
+    def _find_noting(self, unapplied: Iterable[bytes]) -> set[int]:
+        """The leases of which a checkpoint that is under way notes less than their whole time."""
+        leases = self._lessor().leases
+        return {
+            lease_id
+            for command in chain(unapplied, self.decided)
+            if command[0] == CommandKind.LEASE_CHECKPOINT
+            for lease_id, left_s in decode_checkpoint(command)[1]
+            if lease_id in leases and left_s < leases[lease_id].granted_s
+        }
+
+    def answer(
+        self, rows: Rows, unapplied: Iterable[bytes] = ()
+    ) -> tuple[list[LeaseAnswer] | None, list[bytes]]:
+        """Answers of a leader whose leadership is confirmed; ``unapplied`` as for ``review``.
 
         None when something has to be applied first: propose the commands and ask once more.
         """
         lessor, clock = self._lessor(), self._clock
         clock.follow(lessor)
+        if clock.has_noted:
+            clock.noting, clock.has_noted = self._find_noting(unapplied), False
         answers: list[LeaseAnswer] = []
         undo: list[tuple[int, int]] = []
         must_wait = False

@@ -517,7 +517,7 @@ class Replica(ReplicaViews):
         return others
 
     def _answer_round(self, asked: LeaseRound) -> None:
-        answers, commands = self._leases.answer(asked.rows)
+        answers, commands = self._leases.answer(asked.rows, read_unapplied(self._core.state.log))
         self._effects.propose += commands
         if answers is None:
             self._leases.rounds_count += 1

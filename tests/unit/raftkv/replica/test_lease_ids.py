@@ -12,7 +12,8 @@ from raftkv.lease import limits
 from raftkv.lease.clock import RETRY_MS
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.commands import CommandKind, encode_as_user, encode_grant, encode_revoke
-from raftkv.replica.inputs import Boot, Input, Persisted, Propose, Tick
+from raftkv.replica.inputs import AskLeases, Boot, Input, Persisted, Propose, Tick
+from raftkv.replica.leases import LeaseAnswer, LeaseAsks, LeaseQuestion
 from raftkv.replica.members.membership import bootstrap_entries
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.step import Replica
@@ -22,6 +23,7 @@ from raftkv.store.v2.tree import TreeV2
 from raftkv.values import Index, Member, MemberId, Term
 
 TICK_MS = 500
+WAYS = ("grant", "grant", "revoke", "keep", "tick", "tick", "stall", "own", "sync", "sync")
 
 
 class Promises(Machine):
@@ -31,6 +33,9 @@ class Promises(Machine):
         super().__init__(KeyValueStore(NoRows()), TreeV2())
         self.now_ms = 0
         self._until_ms: dict[int, int] = {}
+
+    def promise(self, lease_id: int, until_ms: int) -> None:
+        self._until_ms[lease_id] = max(self._until_ms[lease_id], until_ms)
 
     def apply(
         self, index: Index, term: Term, commands: Sequence[bytes], local: bool, /
@@ -68,6 +73,15 @@ class SlowDisk:
         effects = self._replica.step(happened)
         self._writes += [write.sequence for write in effects.persist]
         self.own += effects.propose
+        for asked, answer in effects.lease_answers:
+            assert isinstance(asked, tuple)
+            assert isinstance(answer, LeaseAnswer)
+            if answer.left_s:
+                self.machine.promise(asked[0], asked[1] + answer.left_s * 1000)
+
+    def keep_alive(self, lease_id: int) -> None:
+        asked = (lease_id, self.machine.now_ms)
+        self._step(AskLeases([LeaseQuestion(LeaseAsks.KEEP_ALIVE, lease_id, asked)]))
 
     def propose(self, *commands: bytes) -> None:
         self._step(Propose(commands, commands))
@@ -147,6 +161,24 @@ def test_grants_that_are_refused_do_not_keep_a_lease_alive() -> None:
     assert not member.list_granted()
 
 
+def test_a_keep_alive_waits_for_a_checkpoint_behind_an_earlier_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "CHECKPOINT_EVERY_MS", 2000)
+    member = SlowDisk()
+    member.propose(encode_grant(7, 60))
+    member.sync()
+    while not member.own:
+        member.tick()
+    member.turn()
+    member.sync()
+    member.keep_alive(7)  # the checkpoint is undone, but the disk takes its time
+    member.tick(60)
+    for _ in range(100):
+        member.sync(1)
+        member.keep_alive(7)
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_every_lease_has_its_time_however_late_entries_are_applied(
     seed: int, monkeypatch: pytest.MonkeyPatch
@@ -155,11 +187,13 @@ def test_every_lease_has_its_time_however_late_entries_are_applied(
     chance, member = random.Random(seed), SlowDisk()
     for _ in range(500):
         lease_id = chance.choice((7, 8))
-        way = chance.choice(("grant", "grant", "revoke", "tick", "tick", "stall", "own", "sync"))
+        way = chance.choice(WAYS)
         if way == "grant":
             member.propose(encode_grant(lease_id, chance.choice((2, 2, 10))))
         elif way == "revoke" and chance.random() < 0.3:
             member.propose(encode_revoke(lease_id))
+        elif way == "keep":
+            member.keep_alive(lease_id)
         elif way == "tick":
             member.tick(chance.randrange(1, 5))
         elif way == "stall":

@@ -70,7 +70,7 @@ def test_nothing_is_promised_while_a_checkpoint_is_under_way() -> None:
     keep_alive = ((LeaseAsks.KEEP_ALIVE, 7),)
     undo = encode_checkpoint(2, [(7, 1000)])
     assert leases.answer(keep_alive) == (None, [undo])
-    for command in (*noted, undo):
+    for command in leases.review((*noted, undo), ()):
         assert leases.answer(keep_alive) == (None, [])
         ((lease_id, left_s),) = decode_checkpoint(command)[1]
         lessor.checkpoint(lease_id, left_s)
