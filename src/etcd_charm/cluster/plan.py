@@ -26,6 +26,7 @@ from etcd_charm.cluster.members.membership import (
     decide_join,
     decide_membership,
     has_leavers,
+    keeps_quorum_without,
 )
 from etcd_charm.cluster.members.moving import is_unreached, list_moves
 from etcd_charm.cluster.members.preference import choose_heir
@@ -58,8 +59,8 @@ LEAVING_S = 5
 
 
 UNUSABLE = {
-    DataState.DETACHED: "its storage was detached: attach it again, or remove the unit",
-    DataState.UNMOUNTED: "the storage of its data is not mounted: mount it, or remove the unit",
+    DataState.DETACHED: "its storage was detached: attach it again",
+    DataState.UNMOUNTED: "the storage of its data is not mounted: mount it",
 }
 PAUSED = "paused: run the action resume"
 
@@ -73,7 +74,7 @@ def decide(facts: Facts) -> Plan:
     if not facts.has_authorities:
         return _decide_authorities(facts)
     if facts.engine.data in UNUSABLE:
-        return _decide_idle(facts, Plan(blocked=UNUSABLE[facts.engine.data]), "has no storage")
+        return _decide_idle(facts, Plan(blocked=_describe_unusable(facts)), "has no storage")
     if facts.engine.is_paused and not facts.is_dying:
         stop = (StopMember(),) if facts.engine.is_running else ()
         plan = Plan(steps=stop, waiting=Waiting(PAUSED, WokenBy.OPERATOR))
@@ -98,6 +99,14 @@ def decide(facts: Facts) -> Plan:
         waiting = Waiting("its own turn to restart is next", WokenBy.TIMER, TURN_COMMIT_S)
         return replace(plan, app=app, waiting=waiting)
     return replace(plan, app=app)
+
+
+def _describe_unusable(facts: Facts) -> str:
+    """Return what to do about missing storage. Removal is a way out only beside a quorum."""
+    remedy, view, own = UNUSABLE[facts.engine.data], facts.view, facts.member
+    if view is not None and view.has_quorum and (own is None or keeps_quorum_without(view, own)):
+        return f"{remedy}, or remove the unit"
+    return f"{remedy}; the cluster may need this data"
 
 
 def _decide_authorities(facts: Facts) -> Plan:

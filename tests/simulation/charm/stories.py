@@ -124,10 +124,11 @@ def type_line(model: WholeModel) -> None:
     elif happening < 0.53:
         fill_disk(model, model.agents[rng.choice(model.staying).name])
     elif happening < 0.56:
-        lost = model.agents[rng.choice(model.staying).name]
-        model.trace.append(f"--- {lost.actor.name} starts without its storage")
-        lost.machine.lacks_storage = True
-        model.stop(lost.actor)
+        one = rng.choice(model.staying)
+        for lost in model.staying if happening < 0.54 else [one]:
+            model.trace.append(f"--- {lost.name} starts without its storage")
+            model.agents[lost.name].machine.lacks_storage = True
+            model.stop(lost)
     else:
         name = rng.choice(sorted(DECLARED["actions"]) if rng.random() < 0.5 else OFTEN)
         agent = model.agents[rng.choice(model.staying).name]

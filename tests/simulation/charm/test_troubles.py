@@ -166,13 +166,18 @@ def test_no_member_goes_away_while_a_full_disk_makes_it_needed(tmp_path: Path, t
         judge(model)
 
 
-def test_the_only_member_does_not_leave_while_its_storage_is_not_mounted(tmp_path: Path) -> None:
-    with begin_story(3, tmp_path, WholeModel, units=1) as model:
-        (agent,) = model.agents.values()
-        meet_trouble(model, agent, "without storage")
+@pytest.mark.parametrize("units", [1, 2, 3])
+def test_no_member_leaves_while_no_storage_is_mounted(tmp_path: Path, units: int) -> None:
+    """One of several stays, and a new unit comes."""
+    with begin_story(3, tmp_path, WholeModel, units=units) as model:
+        agents = list(model.agents.values())
+        for agent in agents:
+            meet_trouble(model, agent, "without storage")
         model.add_unit()
-        model.remove_unit(agent.actor.name)
-        step_until(model, lambda: agent.actor.is_dead or agent.repeat_at_s is not None)
+        leavers = agents[1:] or agents
+        for agent in leavers:
+            model.remove_unit(agent.actor.name)
+        step_until(model, lambda: all(a.actor.is_dead or a.repeat_at_s for a in leavers))
         correct_all(model)
         judge(model)
 

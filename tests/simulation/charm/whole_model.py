@@ -457,6 +457,10 @@ class WholeModel(Machines):
         shown = f"{agent.actor.name} shows {agent.status}"
         if not agent.status.message:
             raise Fault(f"{shown}, without a reason")
+        if "or remove the unit" in agent.status.message:
+            cluster = agent.actor.cluster
+            if cluster is not None and not cluster.has_quorum():
+                raise Fault(f"{shown}, and the cluster has no quorum without it")
         is_told = any(words in agent.status.message for words in BY_PEERS)
         is_woken = bool(agent.machine.wakes) or is_told
         if agent.status.name == "waiting" and not is_woken:

@@ -77,6 +77,7 @@ def facts(*units: int, **changes) -> Facts:
 
 
 STOPPED = EngineFacts(is_running=False, data=DataState.OURS)
+SILENT = member(0, is_reachable=False)
 EMPTY = EngineFacts()
 FOREIGN = EngineFacts(is_running=True, data=DataState.FOREIGN)
 """A leaver whose cluster was replaced by a restore while it served."""
@@ -368,6 +369,39 @@ def test_without_leadership_there_is_nothing_to_hand_over():
 )
 def test_farewells(changes, farewell):
     assert decide_leave(dying(1, **changes)).farewell is farewell
+
+
+@pytest.mark.parametrize(
+    ("data", "seen", "farewell"),
+    [
+        (DataState.UNMOUNTED, None, Farewell.RETRY),
+        (DataState.UNMOUNTED, view(member(1), has_quorum=False), Farewell.RETRY),
+        (DataState.UNMOUNTED, view(SILENT, member(1), has_quorum=False), Farewell.RETRY),
+        (DataState.UNMOUNTED, view(SILENT, member(1), member(2)), Farewell.LEAVE),
+        (DataState.DETACHED, None, Farewell.STOP),
+        (DataState.DETACHED, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
+        (DataState.DETACHED, view(SILENT, member(1), member(2)), Farewell.LEAVE),
+    ],
+)
+def test_farewells_without_storage(data, seen, farewell):
+    known = dying(1, 2, view=seen, engine=EngineFacts(data=data))
+    assert decide_leave(known).farewell is farewell
+
+
+@pytest.mark.parametrize("data", [DataState.UNMOUNTED, DataState.DETACHED])
+@pytest.mark.parametrize(
+    ("seen", "is_spare"),
+    [
+        (None, False),
+        (view(member(0)), False),
+        (view(SILENT, member(1), has_quorum=False), False),
+        (view(SILENT, member(1), member(2)), True),
+        (view(member(1)), True),
+    ],
+)
+def test_removal_is_advised_only_if_the_cluster_does_without_the_storage(data, seen, is_spare):
+    plan = decide(facts(1, 2, view=seen, engine=EngineFacts(data=data)))
+    assert ("remove the unit" in plan.blocked) == is_spare
 
 
 def test_a_lost_quorum_is_left_only_if_the_others_can_have_one_again():

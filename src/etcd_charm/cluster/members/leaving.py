@@ -13,6 +13,10 @@ A member without room to write answers, so the engine counts it and allows a rem
 nothing is committed any more. The leaver serves until there is room, or until that member has left.
 Other leavers count as gone, because they may be asking for their removal at this very moment.
 
+Storage that is not mounted may hold writes that no running member has, so its unit leaves only beside
+a quorum. Detached storage outlives the unit, and Juju attaches none to a unit that leaves: waiting
+would bring no vote back.
+
 A restore records its outcome in the databag of the application, which Juju writes only when a hook
 succeeds. A leaver that takes part in a restore therefore fails its teardown hook. Juju runs
 commands of `juju-exec` between the retries of a failed hook, so the unit's timer can finish and
@@ -110,14 +114,16 @@ def decide_leave(facts: Facts) -> LeaveDecision:
         return LeaveDecision(Farewell.STOP, reason="a restore or a rebuild replaces the members")
     if facts.engine.data is DataState.FOREIGN:
         return LeaveDecision(Farewell.STOP, reason="its data is not this cluster's")
-    is_alone = facts.view is None and not facts.has_shown_members
-    if facts.engine.data is DataState.UNMOUNTED and is_alone:
-        reason = "its storage may have the only copy of the data, and is not mounted: mount it"
+    view = facts.view
+    has_quorum = view is not None and view.has_quorum
+    if facts.engine.data is DataState.UNMOUNTED and not has_quorum:
+        reason = "the cluster has no quorum without its storage, which is not mounted: mount it"
         return LeaveDecision(Farewell.RETRY, reason=reason)
     if facts.engine.data is not DataState.OURS and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
-    view = facts.view
-    if not facts.engine.is_running and (view is None or not view.has_quorum):
+    if facts.engine.data is DataState.DETACHED and not has_quorum:
+        return LeaveDecision(Farewell.ABANDON, reason="its storage is detached: it cannot vote")
+    if not facts.engine.is_running and not has_quorum:
         if reason := describe_hold(facts):
             return LeaveDecision(Farewell.RETRY, reason=reason)
         return LeaveDecision(Farewell.START, reason="its member does not start")
