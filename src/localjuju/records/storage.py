@@ -214,6 +214,8 @@ def check_pool(name: str, provider: str, attributes: dict[str, str]) -> None:
 
 def attach(records: Records, item: Storage, unit: Unit, now: float) -> None:
     """Attach a detached instance to a unit."""
+    if unit.life != ALIVE:
+        raise JujuError(f"cannot attach storage {item.id} to unit {unit.name}: unit not alive")
     if item.unit:
         raise JujuError(f'storage "{item.id}" is already attached to unit "{item.unit}"')
     store = declared(records.charm_of(unit.app).metadata, item.name)

@@ -13,7 +13,7 @@ from localjuju.cli.operations import schema
 from localjuju.errors import JujuError, UsageError
 from localjuju.records import deployment, leadership, observe, secrets, storage
 from localjuju.records.book import Book
-from localjuju.records.entities import Charm, Machine, Model, Records, Status, Unit
+from localjuju.records.entities import Charm, Machine, Model, Records, Status, Storage, Unit
 from localjuju.records.network import ports
 from localjuju.records.status_rules import application_status, relation_status
 from localjuju.units.operations import enter_all
@@ -39,6 +39,15 @@ def test_ports_in_status() -> None:
 )
 def test_storage_directives(text: str, expected: tuple[str, int, int]) -> None:
     assert storage.parse_directive(text) == expected
+
+
+def test_a_unit_that_leaves_gets_no_storage() -> None:
+    records = make_records()
+    unit = records.units["tree/0"]
+    unit.life = "dying"
+    item = Storage("data/0", "data", "loop", 1024, "")
+    with pytest.raises(JujuError, match="unit not alive"):
+        storage.attach(records, item, unit, 0.0)
 
 
 def test_location_of_storage() -> None:
