@@ -410,11 +410,11 @@ class LocalWorkload(Workload):
     def _restart(self, view: ClusterView | None) -> None:
         if view is not None:
             self._hand_over_before_restart(view)
+        self._memory.demand_room()  # a full disk fails here, while the member serves
         if self._target is not None:
             self._move_data(self._target)
         self._write_config(is_starting=True)
-        # The files count once the former process is gone. A full disk fails here, while it serves.
-        self._memory.demand_room()
+        # The files count once the former process is gone.
         self._memory.change(started_with="")
         if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")
@@ -425,11 +425,10 @@ class LocalWorkload(Workload):
         try:
             self._data.move(target)
         except host.ProgramFailed as error:
-            self._service.start()
-            raise Retry(f"the data cannot be moved: {error}") from error
-        except Retry:
-            self._service.start()
-            raise
+            raise NeedsOperator(f"the data cannot be moved to the storage: {error}") from error
+        finally:
+            if self._data.find_target(target) is not None:  # the copy does not count
+                self._service.start()
         self.prepare(self._desired, self._storage)
 
     def _hand_over_before_restart(self, view: ClusterView) -> None:

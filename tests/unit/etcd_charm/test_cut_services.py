@@ -1,8 +1,11 @@
 """A hook ends between the files of a service and its word to systemd: the next one has that word."""
 
 import errno
+import os
+import shutil
 import tempfile
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -114,12 +117,31 @@ def test_a_member_that_was_not_stopped_does_not_count_as_restarted(paths, member
     assert MemoryFile(paths.memory).load().started_with == fingerprint
 
 
+@pytest.fixture
+def storage(paths, member, monkeypatch, tmp_path):
+    """Storage that came later, and can take the member's data."""
+    _, systemd, _ = member
+    (paths.data / "wal").write_bytes(b"log")
+    (tmp_path / "storage").mkdir()
+
+    def run(words, **_):
+        if words[0] == "cp":
+            shutil.copytree(*words[-2:])
+        return systemd.run(words)
+
+    monkeypatch.setattr(host, "run_program", run)
+    return tmp_path / "storage"
+
+
+@pytest.mark.parametrize("moves", [False, True])
 @pytest.mark.parametrize("fills_at_stop", [False, True])
-def test_a_full_disk_leaves_no_member_stopped(paths, member, monkeypatch, fills_at_stop):
+def test_a_full_disk_leaves_no_member_stopped(
+    paths, member, storage, monkeypatch, fills_at_stop, moves
+):
     """The restart is owed from an earlier hook, so no file has to change before it."""
     workload, systemd, wanted = member
     MemoryFile(paths.memory).change(started_with="")
-    fingerprint, said = workload.prepare(wanted, None).fingerprint, []
+    fingerprint, said = workload.prepare(wanted, storage if moves else None).fingerprint, []
     make_file = tempfile.mkstemp
 
     def fill_up(**words):
@@ -136,3 +158,20 @@ def test_a_full_disk_leaves_no_member_stopped(paths, member, monkeypatch, fills_
 
     said += systemd.hear(restart)
     assert ("stop" in said, "start" in said) == (fills_at_stop, fills_at_stop)
+
+
+def test_storage_that_takes_no_files_is_refused_before_the_member_stops(
+    member, storage, monkeypatch
+):
+    workload, _, wanted = member
+    before, make_folder = workload.prepare(wanted, None).fingerprint, os.mkdir
+
+    def refuse(path, *rest):
+        if Path(path).parent == storage:
+            raise OSError(errno.EROFS, "Read-only file system")
+        make_folder(path, *rest)
+
+    monkeypatch.setattr(os, "mkdir", refuse)
+    prepared = workload.prepare(wanted, storage)
+    assert "Read-only" in prepared.flaw
+    assert prepared.fingerprint == before

@@ -219,7 +219,7 @@ def test_data_that_cannot_be_moved_is_served_where_it_is(machine, tmp_path, monk
         raise host.ProgramFailed("cp: no space")
 
     monkeypatch.setattr(host, "run_program", fail)
-    with pytest.raises(Retry, match="cannot be moved"):
+    with pytest.raises(NeedsOperator, match="cannot be moved"):
         machine.workload.execute(RestartMember("c1"), None)
     assert machine.told == ["stop", "start"]
     assert (machine.paths.data.resolve() / "wal").read_bytes() == b"log"

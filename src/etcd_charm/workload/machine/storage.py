@@ -11,7 +11,7 @@ import time
 import uuid
 from pathlib import Path
 
-from etcd_charm.cluster.errors import NeedsOperator, Retry
+from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DISK_FULL_INODES, DataState, Disk
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
@@ -93,7 +93,7 @@ class DataDirectory:
         """Refuse storage that cannot take the data, before anything stops.
 
         Raises:
-            NeedsOperator: it is too small, or holds data already.
+            NeedsOperator: it is too small, takes no files, or holds data already.
         """
         shutil.rmtree(target / COPY, ignore_errors=True)  # power was lost while it was made
         if self._memory.load().moving_to == str(target):
@@ -115,6 +115,13 @@ class DataDirectory:
                 f"the attached storage has {free >> 20} MiB free and the data needs "
                 f"{needed >> 20} MiB: attach larger storage"
             )
+        try:
+            host.ensure_directory(target / COPY, mode=0o700, user=USER, group=USER)
+            (target / COPY).rmdir()
+        except OSError as error:
+            raise NeedsOperator(
+                f"the attached storage takes no files of the user {USER}: {error.strerror}"
+            ) from error
 
     def move(self, target: Path) -> None:
         """Copy a stopped engine's data to storage, compare, and live there from now on.
@@ -122,7 +129,7 @@ class DataDirectory:
         The copy from before stays until the member is healthy on the new storage.
 
         Raises:
-            Retry: the copy is not equal; the data stays where it is.
+            NeedsOperator: the copy is not equal; the data stays where it is.
         """
         home = Path(self._memory.load().home)
         fresh = target / COPY
@@ -134,7 +141,7 @@ class DataDirectory:
         host.run_program(["sync", "-f", str(fresh)])
         if _hash_tree(home / DATA) != _hash_tree(fresh):
             shutil.rmtree(fresh)
-            raise Retry("the copy on the new storage is not equal: the data stays where it is")
+            raise NeedsOperator("the copy on the storage is not equal: the data stays where it is")
         if (target / DATA).is_dir():
             (target / DATA).rmdir()  # empty: `check_target` saw to that
         self._memory.change(moving_to=str(target))
