@@ -254,6 +254,8 @@ class Disk:
     """How long the engine's log syncs took lately, but for the longest in a hundred."""
     lacks_inodes: bool = False
     """It takes no further files, however many bytes are free."""
+    is_local: bool = False
+    """It is the machine's own, whatever storage is attached."""
 
     @property
     def is_bad(self) -> bool:

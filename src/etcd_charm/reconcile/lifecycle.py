@@ -47,6 +47,9 @@ class Teardown:
         tries, last = 0, Farewell.RETRY
         while True:
             decision = self._look()
+            if decision.farewell is Farewell.SERVE:
+                self._reconciler.wake(decision.reason)  # Juju sends no hook once it is gone
+                return
             if decision.farewell is Farewell.STOP or self._try_leaving(decision):
                 logger.info("stopping the engine: %s", decision.reason or "it has left")
                 self._workload.stop()
@@ -96,7 +99,7 @@ class Teardown:
             full = self._workload.list_full(facts.view)
             facts = replace(facts, view=facts.view.mark_full(full))
         decision = decide_leave(facts)
-        if facts.view is not None and decision.farewell is not Farewell.STOP:
+        if facts.view is not None and decision.farewell not in (Farewell.SERVE, Farewell.STOP):
             self._apply_ghost_rule(facts, facts.view, decision)
         return decision
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, RestoreState
+from etcd_charm.cluster.facts import DataState, Disk, RestoreState
 from etcd_charm.cluster.members.leaving import LEAVE_TRIES, SUCCESSOR_TRIES
 from etcd_charm.workload.engines.interface import RestoreOptions
 from tests.unit.etcd_charm.conftest import app_bag
@@ -143,6 +143,17 @@ def test_storage_that_goes_from_a_living_unit_stops_the_engine_only(bench):
     state = b.run(b.context.on.update_status(), state)
     assert isinstance(state.unit_status, testing.BlockedStatus)
     assert not b.engine.is_running
+
+
+def test_storage_that_the_data_never_moved_to_goes_while_the_member_serves(bench):
+    b = bench()
+    storage = testing.Storage("data")
+    state = b.found(storages={storage})
+    b.engine.disk = Disk(is_local=True)
+    b.engine.wakes.clear()
+    state = b.run(b.context.on.storage_detaching(storage), state)
+    assert b.engine.stopped == 0
+    assert b.engine.wakes, "it may have shown a wish to restart, or that the storage is too small"
 
 
 def test_a_dying_unit_does_not_join_again(bench):

@@ -205,7 +205,9 @@ def test_data_moves_to_storage_that_comes_later_and_the_copy_stays_until_it_is_d
     late.mkdir()
     assert data.find_target(late) == late
     data.check_target(late)
+    assert data.read_disk(late).is_local
     data.move(late)
+    assert not data.read_disk(late).is_local
     assert (late / "data/wal").read_bytes() == b"log"
     assert data.read_state("token", late) is DataState.OURS
     assert data.find_target(late) is None

@@ -55,6 +55,7 @@ LEAVE_PAUSE_S = 1.0
 class Farewell(enum.Enum):
     """How a teardown hook ends the engine of this unit."""
 
+    SERVE = "go on serving: storage goes that the data never moved to"
     STOP = "stop the engine, the member list stays as it is"
     LEAVE = "leave the member list first"
     STAY = "serve until others can do without it: it has the only copy, or they have no room"
@@ -102,7 +103,8 @@ def must_take_part(facts: Facts) -> bool:
 def decide_leave(facts: Facts) -> LeaveDecision:
     """Decide what a teardown hook does, from what the cluster looks like at this moment."""
     if not facts.is_dying:
-        return LeaveDecision(Farewell.STOP, reason="the unit stays, only its storage goes")
+        farewell = Farewell.SERVE if facts.engine.disk.is_local else Farewell.STOP
+        return LeaveDecision(farewell, reason="the unit stays, only its storage goes")
     if facts.engine.has_left:
         return LeaveDecision(Farewell.STOP, reason="it has left already")
     if not facts.units_alive:

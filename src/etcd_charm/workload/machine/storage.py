@@ -177,6 +177,7 @@ class DataDirectory:
             usage.free,
             is_read_only=bool(system.f_flag & os.ST_RDONLY),
             lacks_inodes=counts_inodes and system.f_favail < DISK_FULL_INODES,
+            is_local=home == self._paths.local,
         )
 
     def mark(self, home: Path, token: str) -> None:
