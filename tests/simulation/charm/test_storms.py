@@ -107,3 +107,24 @@ def test_a_snapshot_with_users_is_restored_in_plain_http(seed: int) -> None:
     settle(world)
     assert len(world.clusters) == 2
     assert is_converged(world), explain(seed, world)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 5))
+def test_units_that_lost_their_data_and_the_quorum_can_be_removed(seed: int) -> None:
+    world = World(seed, leader_hears_itself=seed % 2 == 0)
+    world.faults = False
+    for _ in range(2 + seed % 3):
+        world.add_unit()
+    settle(world)
+    world.write()
+    lost = world.rng.sample(world.staying, (len(world.staying) + 1) // 2)
+    for unit in lost:
+        world.lose_data(unit)
+    for unit in lost:
+        world.remove_unit(unit)
+    settle(world)
+    assert all(unit.is_dead for unit in lost), explain(seed, world)
+    world.rebuild()
+    settle(world)
+    assert is_converged(world), explain(seed, world)
+    assert not world.list_lost(), explain(seed, world)

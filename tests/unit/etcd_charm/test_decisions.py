@@ -378,12 +378,14 @@ def test_farewells(changes, farewell):
         (DataState.UNMOUNTED, view(member(1), has_quorum=False), Farewell.RETRY),
         (DataState.UNMOUNTED, view(SILENT, member(1), has_quorum=False), Farewell.RETRY),
         (DataState.UNMOUNTED, view(SILENT, member(1), member(2)), Farewell.LEAVE),
+        (DataState.NEW, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
+        (DataState.DIVERGED, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
         (DataState.DETACHED, None, Farewell.STOP),
         (DataState.DETACHED, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
         (DataState.DETACHED, view(SILENT, member(1), member(2)), Farewell.LEAVE),
     ],
 )
-def test_farewells_without_storage(data, seen, farewell):
+def test_farewells_without_data(data, seen, farewell):
     known = dying(1, 2, view=seen, engine=EngineFacts(data=data))
     assert decide_leave(known).farewell is farewell
 

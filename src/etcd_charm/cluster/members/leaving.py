@@ -15,7 +15,7 @@ Other leavers count as gone, because they may be asking for their removal at thi
 
 Storage that is not mounted may hold writes that no running member has, so its unit leaves only beside
 a quorum. Detached storage outlives the unit, and Juju attaches none to a unit that leaves: waiting
-would bring no vote back.
+would bring no vote back. The same holds for a member whose data is lost.
 
 A restore records its outcome in the databag of the application, which Juju writes only when a hook
 succeeds. A leaver that takes part in a restore therefore fails its teardown hook. Juju runs
@@ -123,8 +123,8 @@ def decide_leave(facts: Facts) -> LeaveDecision:
         return LeaveDecision(Farewell.RETRY, reason=reason)
     if facts.engine.data is not DataState.OURS and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
-    if facts.engine.data is DataState.DETACHED and not has_quorum:
-        return LeaveDecision(Farewell.ABANDON, reason="its storage is detached: it cannot vote")
+    if facts.engine.data is not DataState.OURS and not has_quorum:
+        return LeaveDecision(Farewell.ABANDON, reason="it has no data to vote with")
     if not facts.engine.is_running and not has_quorum:
         if reason := describe_hold(facts):
             return LeaveDecision(Farewell.RETRY, reason=reason)
