@@ -143,8 +143,7 @@ def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
         turn_done=decide_return(facts, RestartDecision()),
     )
     if facts.restore is None and facts.rebuild is None:
-        plan = replace(plan, app=_decide_app(facts, plan))
-        return plan if plan.blocked else _add_paused_access(facts, plan)
+        return _add_idle_access(facts, replace(plan, app=_decide_app(facts, plan)))
     if facts.is_leader:
         reason = plan.waiting.reason if plan.waiting else plan.blocked
         plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
@@ -152,16 +151,17 @@ def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
     return replace(plan, app=outcome(facts))
 
 
-def _add_paused_access(facts: Facts, plan: Plan) -> Plan:
-    """Let a paused Juju leader keep users and auth through the other members.
+def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
+    """Let a Juju leader that runs no member keep users and auth through the other members.
 
     It comes back as they do while a member is away: no event follows what it records itself.
     """
     if not facts.is_leader or facts.view is None:
         return plan
-    plan, access = _add_access(facts, replace(plan, waiting=None))
-    waiting = plan.waiting or Waiting(PAUSED, WokenBy.TIMER, WATCH_S)
-    return replace(plan, app=replace(plan.app, access=access.record), waiting=waiting)
+    kept, access = _add_access(facts, replace(plan, waiting=None, blocked=""))
+    waiting = kept.waiting or Waiting(plan.blocked or PAUSED, WokenBy.TIMER, WATCH_S)
+    app = replace(plan.app, access=access.record)
+    return replace(plan, steps=kept.steps, app=app, waiting=waiting)
 
 
 def _add_restart(facts: Facts, plan: Plan) -> Plan:

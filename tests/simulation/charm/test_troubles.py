@@ -138,6 +138,17 @@ def test_a_leader_in_trouble_keeps_no_other_member_from_serving(
         judge(model)
 
 
+@pytest.mark.parametrize("trouble", ["paused", "without storage"])
+def test_a_leader_without_a_member_deletes_a_revoked_user(tmp_path: Path, trouble: str) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        assert model.leader is not None
+        agent = model.agents[model.leader]
+        meet_trouble(model, agent, trouble)
+        assert not run_action(model, "revoke-client-certificate", {"cn": "bob"}, agent)
+        pass_hours(model)
+        assert "bob" not in model.roles
+
+
 @pytest.mark.parametrize("unit", [0, 1])
 def test_all_units_hear_of_a_machine_that_takes_no_files(tmp_path: Path, unit: int) -> None:
     with begin_story(3, tmp_path, WholeModel, units=3) as model:

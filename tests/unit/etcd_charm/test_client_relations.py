@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from ops import testing
 
-from etcd_charm.cluster.facts import UserSpec
+from etcd_charm.cluster.facts import DataState, UserSpec
 from etcd_charm.cluster.interfaces.client_grants import ClientRequest, decide_grants
 from etcd_charm.cluster.interfaces.client_messages import Asked, NotUnderstood, decode_requests
 from etcd_charm.cluster.settings import Settings
@@ -456,13 +456,19 @@ def test_users_count_until_no_unit_lets_anybody_in_for_them(bench):
 
 
 @pytest.mark.parametrize("config", [{}, {"engine": "etcd", "enable-v2": False}])
-def test_a_paused_leader_lets_an_application_in(bench, config):
+@pytest.mark.parametrize("is_paused", [True, False])
+def test_a_leader_without_a_member_lets_an_application_in(bench, config, is_paused):
     """Its own etcd reads the certificate when it starts again."""
     b = bench()
     state = b.found(config=config)
     for number in (1, 2):
         b.engine.cluster.found(f"etcd{number}", f"https://10.0.0.{number}:2380")
-    run_action(b, "pause", state)
+    if is_paused:
+        run_action(b, "pause", state)
+    else:
+        state = b.run(b.context.on.update_status(), state)
+        b.engine.stop()
+        b.engine.data = DataState.UNMOUNTED
     app = Requirer(0)
     assert app.read(relate(b, state, app))["username"] == "app"
     assert not b.engine.is_running

@@ -116,6 +116,19 @@ def test_a_paused_leader_lets_a_related_application_in(bench):
     assert not b.engine.is_running
 
 
+@pytest.mark.parametrize("data", [DataState.DETACHED, DataState.UNMOUNTED])
+def test_a_leader_without_storage_lets_a_related_application_in(bench, data):
+    b, state = with_three(bench)
+    state = b.run(b.context.on.update_status(), state)
+    b.engine.stop()
+    b.engine.data = data
+    consumer = testing.Relation("db", remote_app_name="app")
+    state = follow_wakes(b, change(state, relations={*state.relations, consumer}))
+    assert "client_cert" in state.get_relation(consumer.id).local_unit_data
+    assert isinstance(state.unit_status, testing.BlockedStatus)
+    assert not b.engine.is_running
+
+
 def test_a_paused_leader_switches_auth(bench):
     b, state = with_three(bench)
     run_action(b, "pause", state)

@@ -17,6 +17,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.interfaces import consumers, rotation, tls
 from etcd_charm.cluster.interfaces.access import is_on, is_user
 from etcd_charm.cluster.members import rebuild, restore
+from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import AppWrites, Plan
 from etcd_charm.cluster.timing import decide_shown
@@ -278,7 +279,8 @@ class Publisher:
 
 def _list_let_in(juju: JujuFacts, facts: Facts) -> frozenset[str]:
     """Return which certificates of `etcd-client` the engine lets in: etcd has to restart for it."""
-    is_stopped = facts.engine.is_paused and not facts.engine.is_running  # its start reads them
+    is_idle = facts.engine.is_paused or facts.engine.data in UNUSABLE
+    is_stopped = is_idle and not facts.engine.is_running  # its start reads them
     is_followed = juju.settings.engine == "raftkv" or is_stopped or _is_followed(facts)
     return juju.trusted_clients if is_followed else juju.client_trust
 
