@@ -23,7 +23,7 @@ from tests.simulation.charm.world import World
 
 SEEDS = int(os.environ.get("STORM_SEEDS", "50"))
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
-FAILED_ONCE = (58, 268, 335, 446, 488, 573)
+FAILED_ONCE = (58, 268, 335, 446, 488, 573, 74146)
 RATES = (0.0, 0.005, 0.02, 0.05)
 UNITS_MAX = 6
 

@@ -134,8 +134,8 @@ class World(Machines):
         """Change options on all units, maybe the port between members."""
         self.settings = replace(self.settings, **options)
         for unit in self.staying:
-            unit.wanted = f"config-{self.hooks_run}"
             unit.port = port or unit.port
+            unit.wanted = f"config-{self.hooks_run}-{unit.port}"
             unit.boot_left.append("config-changed")
 
     def reboot(self, unit: Unit) -> None:
