@@ -17,6 +17,7 @@ from kvclient.archive.phases import read_part
 from kvclient.archive.times import format_time, read_time
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosis import (
+    DAY_MS,
     WRONG_CLOCK_MS,
     MemberHistory,
     Problem,
@@ -33,7 +34,6 @@ from raftkvctl.options import Options, UsageError, connect
 
 AROUND_MS: Final = 300_000
 """``--at`` looks so far before and after."""
-DAY_MS: Final = 86_400_000
 NOT_KNOWN: Final = (
     "Nobody knows: members note every 5 seconds how they are, and keep that for a day."
 )

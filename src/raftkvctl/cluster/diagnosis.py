@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from etcdwire.data_classes import changeable, frozen
@@ -36,6 +38,8 @@ BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
+DAY_MS: Final = 86_400_000
+"""A sample takes the place of the one that was so much earlier."""
 
 
 @frozen
@@ -174,6 +178,7 @@ NO_LEADER: Final = Cause(
 
 PROCESSOR: Final = (STOOD_STILL, STOLEN_CPU, WATCHES, CONNECTIONS, CLIENTS, OTHER_PROGRAMS)
 NO_HEARTBEAT: Final = "it answered no heartbeat"
+UNKNOWN_ABSENCE: Final = "no sample is left of when it stopped"
 
 
 @changeable
@@ -364,12 +369,16 @@ def _join(member: MemberHistory, names: Mapping[int, str]) -> list[Problem]:
     usual = _Usual(member.samples)
     former: MemberSample | None = None
     for sample in member.samples:
+        if former is not None and _lacks_next(former, sample.interval_ms, member.samples):
+            former = None
         leads = former is not None and all(
             (one.leader_id, one.term) == (member.member_id, sample.term)
             for one in (former, sample)
         )
         found_now = chain(
-            _look(sample, former, usual), _look_at_peers(sample.peers, usual, names, leads=leads)
+            _look_at_start(sample, former) if sample is not member.samples[0] else (),
+            _look(sample, former, usual),
+            _look_at_peers(sample.peers, usual, names, leads=leads),
         )
         for cause, other, evidence, worst in found_now:
             place = (cause, other)
@@ -386,6 +395,25 @@ def _join(member: MemberHistory, names: Mapping[int, str]) -> list[Problem]:
                 problem.worst, problem.evidence = worst, evidence
         former = sample
     return found
+
+
+def _lacks_next(sample: MemberSample, interval_ms: int, samples: Sequence[MemberSample]) -> bool:
+    """Whether a later day may have taken the place of the sample that came after one."""
+    for at_ms in range(sample.ended_ms + DAY_MS, samples[-1].ended_ms, DAY_MS):
+        later = samples[bisect_right(samples, at_ms, key=attrgetter("ended_ms"))]
+        if later.ended_ms <= at_ms + 3 * interval_ms:  # now and then a place is skipped
+            return True
+    return False
+
+
+def _look_at_start(sample: MemberSample, former: MemberSample | None) -> Iterator[Found]:
+    if sample.uptime_ms > sample.interval_ms:  # it is not the first of a run
+        return
+    if former is None:
+        yield RESTART, "", UNKNOWN_ABSENCE, 0
+    else:
+        away_s = (sample.ended_ms - sample.uptime_ms - former.ended_ms) / 1000
+        yield RESTART, "", f"it was away for {max(away_s, 0):.0f} s", away_s
 
 
 def _look(
@@ -407,9 +435,6 @@ def _look(
         yield MEMORY, "", text, sample.memory_waiting
     if sample.clock_jump_ms:
         yield CLOCK, "", f"by {sample.clock_jump_ms / 1000:+.1f} s", abs(sample.clock_jump_ms)
-    if former is not None and sample.uptime_ms <= sample.interval_ms:  # the first of a run
-        away_s = (sample.ended_ms - sample.uptime_ms - former.ended_ms) / 1000
-        yield RESTART, "", f"it was away for {max(away_s, 0):.0f} s", away_s
     if former is not None and not (sample.leader_id or former.leader_id):
         yield NO_LEADER, "", "for longer than an election takes", 1
     is_slow = sample.sync_mean_us >= SLOW_SYNC_US or sample.sync_longest_us >= LONG_SYNC_US

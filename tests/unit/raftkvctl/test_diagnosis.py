@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import random
 import time
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from etcdwire.own_services.standby import StandbyStatusResponse
-from raftkvctl.cluster.diagnosing import DAY_MS, _as_json, _clock, find_span, list_known
+from raftkv.server.samples.ring import SampleRing, pack
+from raftkvctl.cluster.diagnosing import END_MS, _as_json, _clock, find_span, list_known
 from raftkvctl.cluster.diagnosis import (
     BEHIND,
+    DAY_MS,
     DISK_FULL,
     FILLING,
     NOT_FOLLOWING,
     RESTART,
     RETIRED,
+    UNKNOWN_ABSENCE,
     Cause,
     MemberHistory,
     Problem,
@@ -285,3 +291,33 @@ def test_only_a_great_want_of_memory_explains_a_member_that_was_away(
 ) -> None:
     gone = [PeerSample(2, trouble="connection refused")]
     assert find_problems(cluster(memory_waiting=waiting, peers=gone))[0].title == first
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_samples_of_earlier_days_make_no_absence_longer(seed: int, tmp_path: Path) -> None:
+    """The slots of an absence keep older samples, while those before it are written again."""
+    rng, step_ms = random.Random(seed), 600_000
+    starts: dict[int, int] = {}
+    """For how many seconds it was away, by the end of the first sample."""
+    with closing(SampleRing(tmp_path / "samples", step_ms)) as ring:
+        now_ms = 1000 * DAY_MS
+        for _ in range(5):
+            away_ms = rng.choice((1, 6, 70, 400)) * step_ms
+            now_ms += away_ms
+            starts[now_ms + step_ms] = away_ms // 1000
+            for number in range(1, rng.choice((20, 100, 140, 200))):
+                now_ms += step_ms
+                sample = quiet(0, ended_ms=now_ms, interval_ms=step_ms, peers=[])
+                sample.uptime_ms, sample.watchers = number * step_ms, number * 100
+                ring.write(now_ms, pack(sample))
+        samples = ring.read(0, END_MS)
+    problems = find_problems([MemberHistory("m1", 1, samples)])
+    firsts = [one.ended_ms for one in samples[1:] if one.ended_ms in starts]
+    assert sorted(one.ended_ms for one in problems) == firsts
+    for problem in problems:
+        away_s = starts[problem.ended_ms]
+        stopped_ms = problem.ended_ms - step_ms - 1000 * away_s
+        assert problem.began_ms >= stopped_ms
+        if problem.evidence != f"it was away for {away_s} s":
+            assert problem.evidence == UNKNOWN_ABSENCE
+            assert stopped_ms < now_ms - DAY_MS
