@@ -108,8 +108,8 @@ class Samples(Protocol):
     def is_just_started(self) -> bool:
         """Whether it has noted nothing since its start."""
 
-    def read(self, after_ms: int, until_ms: int) -> list[MemberSample]:
-        """Samples of a time, the oldest first; from any thread."""
+    def read(self, after_ms: int, until_ms: int, limit: int | None = None) -> list[MemberSample]:
+        """Samples of a time, the oldest so many in order; from any thread."""
 
     def read_times_later(self) -> Callable[[], bytes]:
         """What reads, on any thread, when revisions were made (``etcdwire.changes.times``)."""

@@ -70,14 +70,14 @@ def samples(host: Host, call: Call, data: bytes) -> None:
     is_new = kept is not None and kept.is_just_started
 
     def read() -> list[MemberSample]:
-        return kept.read(asked.after_ms, asked.until_ms) if kept is not None else []
+        return kept.read(asked.after_ms, asked.until_ms, SAMPLES_MAX) if kept is not None else []
 
     def answer(found: list[MemberSample]) -> None:
         header = m.ResponseHeader(
             host.cluster_id, host.member_id, host.machine.kv.revision, host.term
         )
         now_ms = int(time.time() * 1000)
-        call.ok(encode(SamplesResponse(header, host.name, found[:SAMPLES_MAX], now_ms, is_new)))
+        call.ok(encode(SamplesResponse(header, host.name, found, now_ms, is_new)))
 
     host.run_in_background(read, answer)
 

@@ -88,14 +88,14 @@ class Recorder:
         """See ``api.host.Samples``."""
         return not self._recent
 
-    def read(self, after_ms: int, until_ms: int) -> list[MemberSample]:
-        """Samples of a time, the oldest first; from any thread."""
+    def read(self, after_ms: int, until_ms: int, limit: int | None = None) -> list[MemberSample]:
+        """Samples of a time, the oldest so many in order; from any thread."""
         found = {one.ended_ms: one for one in list(self._recent)}
         if self._ring is not None:
             with contextlib.suppress(OSError):  # a disk that fails may be what is looked for
-                for one in self._ring.read(after_ms, until_ms):
+                for one in self._ring.read(after_ms, until_ms, limit):
                     found.setdefault(one.ended_ms, one)
-        return [one for at, one in sorted(found.items()) if after_ms < at <= until_ms]
+        return [one for at, one in sorted(found.items()) if after_ms < at <= until_ms][:limit]
 
     def read_times_later(self) -> Callable[[], bytes]:
         """See ``api.host.Samples``."""

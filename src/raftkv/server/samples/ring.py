@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import os
 import struct
+from itertools import islice
 from pathlib import Path
 from typing import Final
 from zlib import crc32
 
 from etcdwire.own_services.samples import MemberSample
-from etcdwire.protobuf import DecodeError, decode, encode
+from etcdwire.protobuf import DecodeError, decode, decode_varint, encode
 
 SLOT_BYTES: Final = 512
 DAY_MS: Final = 86_400_000
 _HEAD: Final = struct.Struct(">HI")
-_EMPTY: Final = b"\0\0"
 
 
 class Ring:
@@ -92,6 +92,14 @@ def unpack(slot: bytes) -> MemberSample | None:
         return None
 
 
+def _peek_ms(slot: bytes) -> int:
+    """When the sample of a slot ended, which is its first field; any number where there is none."""
+    try:
+        return decode_varint(slot, _HEAD.size + 1)[0]
+    except DecodeError:
+        return 0
+
+
 class SampleRing:
     """Samples by the time when they ended."""
 
@@ -112,16 +120,18 @@ class SampleRing:
         """
         self._ring.write(ended_ms // self._interval_ms, slot)
 
-    def read(self, after_ms: int, until_ms: int) -> list[MemberSample]:
-        """Samples that ended after one time and not after another, the oldest first."""
+    def read(self, after_ms: int, until_ms: int, limit: int | None = None) -> list[MemberSample]:
+        """Samples that ended after one time and not after another: the oldest so many, in order.
+
+        Only those are decoded: a day of them takes the member a second.
+        """
         data = self._ring.read(after_ms // self._interval_ms, until_ms // self._interval_ms + 1)
-        found = []
-        for at in range(0, len(data), SLOT_BYTES):
-            if data[at : at + 2] != _EMPTY:
-                sample = unpack(data[at : at + SLOT_BYTES])
-                if sample is not None and after_ms < sample.ended_ms <= until_ms:
-                    found.append(sample)
-        return sorted(found, key=lambda sample: sample.ended_ms)
+        slots = (data[at : at + SLOT_BYTES] for at in range(0, len(data), SLOT_BYTES))
+        wanted = sorted(
+            (ms, slot) for slot in slots if after_ms < (ms := _peek_ms(slot)) <= until_ms
+        )
+        samples = (unpack(slot) for _, slot in wanted)
+        return list(islice((one for one in samples if one is not None), limit))
 
     def close(self) -> None:
         self._ring.close()

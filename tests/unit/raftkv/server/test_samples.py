@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import random
 import resource
+from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
+from etcdwire import protobuf
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
 from raftkv.server.samples.recorder import TROUBLE_CHARS, shorten_trouble
@@ -91,3 +95,24 @@ def test_a_process_without_descriptors_is_told_from_a_silent_kernel() -> None:
             read_counters()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, former)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_pages_of_a_day_decode_each_sample_once(seed, tmp_path, monkeypatch) -> None:
+    """Otherwise ``diagnose`` keeps a member busy for ten seconds, and then blames the clients."""
+    rng, count = random.Random(seed), DAY_MS // STEP_MS
+    kept = {}
+    with closing(SampleRing(tmp_path / "samples", STEP_MS)) as ring:
+        for number in rng.choices(range(1, 3 * count), k=200):
+            slot = pack(MemberSample(ended_ms=number * STEP_MS))
+            is_torn = rng.random() < 0.2
+            torn = rng.choice((slot[:8].ljust(SLOT_BYTES, b"\xff"), b"\0" * 4 + slot[4:]))
+            ring.write(number * STEP_MS, torn if is_torn else slot)
+            kept[number % count] = 0 if is_torn else number * STEP_MS
+        decode = Mock(wraps=protobuf.decode)
+        monkeypatch.setattr("raftkv.server.samples.ring.decode", decode)
+        found: list[int] = []
+        while page := ring.read(max(found, default=0), 1 << 62, 7):
+            found += (sample.ended_ms for sample in page)
+    assert found == sorted(filter(None, kept.values()))
+    assert decode.call_count == len(found)
