@@ -11,6 +11,7 @@ from typing import Final, Protocol, TypeVar
 from raftkv.api.host import Host
 from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
+from raftkv.server.chores import OwnWaiter
 
 WINDOW: Final = 4
 """Enough that the next ones are read while these are replicated."""
@@ -169,23 +170,19 @@ class Proposals:
         self._room.release()
 
 
-class _Waiter:
-    """One command (``host.Waiter``)."""
-
-    __slots__ = ("_lost", "_settle")
+class _Waiter(OwnWaiter):
+    """One command, for which no client waits."""
 
     def __init__(
         self, settle: Callable[[object], None], lost: Callable[[], None] | None = None
     ) -> None:
+        super().__init__()
         self._settle = settle
         self._lost = lost
 
     def applied(self, result: object) -> None:
         """It was applied, or refused in the log."""
         self._settle(result)
-
-    def ready(self) -> None:
-        """Never called for a command."""
 
     def rejected(self, rejection: Rejected) -> None:
         """It may never be applied."""

@@ -5,8 +5,13 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from raftkv.api.measures.figures import Figures
+from raftkv.replica.effects import Rejected, Rejection
+from raftkv.server.failures import notify_failed
 from raftkv.server.following import proposals
-from raftkv.server.following.proposals import WINDOW, Proposals
+from raftkv.server.following.proposals import WINDOW, NotAppliedError, Proposals
 
 
 class Leader:
@@ -50,3 +55,13 @@ def test_a_large_command_is_proposed_alone(monkeypatch) -> None:
     assert made.finish() == (1, b"")
     assert leader.together == [[1, 2, 500], [501], [3, 4]]
     assert WINDOW > 3
+
+
+def test_a_command_that_is_lost_is_no_failed_write_of_a_client() -> None:
+    leader: Any = Leader()
+    made, figures = Proposals(leader), Figures()
+    made.submit(b"rows")
+    notify_failed(Rejected([leader.waiting[0][1]], Rejection.NO_LEADER), figures)
+    with pytest.raises(NotAppliedError):
+        made.finish()
+    assert figures.proposals_failed == 0
