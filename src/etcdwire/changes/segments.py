@@ -225,7 +225,16 @@ def make_link(rows: Iterable[Row], revision: int) -> bytes:
 
 def join_leases(earlier: Mapping[int, int], later: Mapping[int, int]) -> dict[int, int]:
     """``Segment.leases`` of two segments: the later one counts, unless a lease had ended before."""
-    return {**later, **earlier, **{lease: time for lease, time in later.items() if time}}
+    joined = dict(earlier)
+    add_leases(joined, later)
+    return joined
+
+
+def add_leases(leases: dict[int, int], later: Mapping[int, int]) -> None:
+    """``join_leases`` in place, for many segments: a day of them may name millions."""
+    for lease, time in later.items():
+        if time or lease not in leases:
+            leases[lease] = time
 
 
 def name_segment(first: int, last: int) -> str:

@@ -20,9 +20,9 @@ from etcdwire.changes.segments import (
     Segment,
     SegmentError,
     Span,
+    add_leases,
     decode_header,
     decode_segment,
-    join_leases,
     name_segment,
     parse_name,
 )
@@ -362,7 +362,7 @@ class History:
         """
         end = self.revision
         for segment in self.segments(last):
-            self.leases = join_leases(self.leases, segment.leases)
+            add_leases(self.leases, segment.leases)
             span = Span(segment.header.first, segment.header.last)
             known = revision_of(newest)
             is_same = not span.first <= known <= span.last  # then there is nothing to compare

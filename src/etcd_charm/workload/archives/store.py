@@ -43,10 +43,10 @@ from etcdwire.changes.segments import (
     SegmentBuilder,
     SegmentError,
     Span,
+    add_leases,
     cut_segment,
     decode_header,
     decode_segment,
-    join_leases,
     name_segment,
     parse_name,
 )
@@ -157,7 +157,7 @@ class ArchiveStore:
         names = []
         for name, segment in segments:
             builder.join(segment)
-            leases = join_leases(leases, segment.leases)
+            add_leases(leases, segment.leases)
             names.append(self._name_object(history, name))
         joined = name_segment(builder.first, builder.last)
         self.put(history, joined, builder.finish(leases))

@@ -476,3 +476,17 @@ def test_a_calendar_that_fell_behind_leaves_the_revision_in_the_error(tmp_path: 
     assert history.find_revision(DAY + 20) == 19
     with pytest.raises(ArchiveError, match="at revision 5 and at revision 14: name a revision"):
         history.find_revision(DAY + 6)
+
+
+def test_the_times_of_leases_are_gathered_without_a_copy_for_each_segment(tmp_path: Path) -> None:
+    """Ten new leases a second made the restore of a day's changes take minutes longer."""
+    told = ({1: 30, 2: 0, 3: 0, 4: 30}, {1: 0, 2: 40, 4: 50}, {5: 0})
+    for revision, leases in enumerate(told, 2):
+        builder = SegmentBuilder(1)
+        builder.add([(revision << 21, encode_key_value(b"k", 2, revision, 1, b"", 0))], DAY)
+        write_segment(tmp_path, name_segment(revision, revision), builder.finish(leases))
+    history = History(tmp_path, 1)
+    gathered = history.leases
+    assert len(list(history.rows(4))) == 3
+    assert history.leases is gathered
+    assert gathered == {1: 30, 2: 40, 3: 0, 4: 50, 5: 0}
