@@ -19,7 +19,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import asdict, replace
 from functools import partial
 from itertools import pairwise
@@ -227,9 +227,11 @@ class Archiver:
         is_due = len(paths) >= JOINED or sum(path.stat().st_size for path in paths) >= JOINED_BYTES
         is_whole = all(two.first == one.last + 1 for one, two in pairwise(spans))
         own = [path for path in paths if path in self._sent]
-        if is_due and is_whole and len(own) > 1:
-            with contextlib.suppress(SegmentError):  # damaged here, and whole in the bucket
-                self._store.put_joined(folder.name, own)
+        for some in _split(own) if is_due and is_whole else ():
+            if len(some) > 1:
+                with contextlib.suppress(SegmentError):  # damaged here, and whole in the bucket
+                    self._store.put_joined(folder.name, some)
+            self._sent.difference_update(some)
         if paths and (is_due or not is_whole or not self._order.collects):
             for path in paths:
                 path.replace(folder / NEWEST)
@@ -407,6 +409,19 @@ def _overlap(client: Client, revision: int) -> int:
     except RequestError:
         return revision
     return revision - 1
+
+
+def _split(paths: list[Path]) -> Iterator[list[Path]]:
+    """Segments that become one. That is made in memory, and a gigabyte may have waited for the bucket."""
+    some: list[Path] = []
+    size = 0
+    for path in paths:
+        some.append(path)
+        size += path.stat().st_size
+        if size >= JOINED_BYTES:
+            yield some
+            some, size = [], 0
+    yield some
 
 
 def _list_spans(folder: Path) -> list[Span]:

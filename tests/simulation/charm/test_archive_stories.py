@@ -14,6 +14,7 @@ import pytest
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
+from etcd_charm.workload import archiver
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archiver import Archiver
 from etcd_charm.workload.archives.choice import Point, Present, Restorable
@@ -373,3 +374,21 @@ def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
         with suppress(ArchiveError):
             restored = [*kept, *History(tmp_path, found.base.revision).rows(last, kept[-1])]
             assert restored in [rows[: last - 1] for rows in histories]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_what_has_waited_for_the_bucket_is_joined_in_parts(seed, tmp_path, monkeypatch):
+    story = Story(seed, tmp_path)
+    size_max = story.rng.randrange(300, 2000)
+    monkeypatch.setattr(archiver, "JOINED_BYTES", size_max)
+    story.take_snapshot()
+    folder = tmp_path / SPOOL / story.history
+    folder.mkdir(parents=True)
+    segments = dict(story.make_segment() for _ in range(40))
+    for name, data in segments.items():
+        (folder / name).write_bytes(data)
+    make_archiver(tmp_path, story.archive).run()
+    assert len(story.store.objects) < len(segments)
+    largest = max(map(len, segments.values()))
+    assert max(map(len, story.store.objects.values())) < size_max + largest
+    assert story.restore_to(Point(0, len(story.rows) + 1)) == story.rows
