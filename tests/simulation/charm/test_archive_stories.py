@@ -36,7 +36,7 @@ from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
-from tests.unit.etcd_charm.fake_engine import FakeStore
+from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
 
 SEEDS = 60
 STEPS = 25
@@ -224,8 +224,9 @@ class Story:
 
     def drop(self) -> None:
         before = self.archive.list_continued()
-        copy = f"app/changes/{self.history}.bak/{name_segment(2, 2)}"  # an operator's
-        self.store.objects[copy] = b""
+        end = ENDS_OF_COPIES[self.second % len(ENDS_OF_COPIES)]
+        copy = f"app/changes/{self.history}{end}/{name_segment(2, 2)}"  # an operator's
+        self.store.objects[copy] = self.store.objects[f"app/upload-{self.second}.tar.gz"] = b""
         self.archive.drop_outdated(self.history, KEPT)
         assert copy in self.store.objects
         kept = sorted(self.snapshots)[-KEPT:]

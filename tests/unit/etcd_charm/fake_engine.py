@@ -64,6 +64,17 @@ from etcd_charm.workload.engines.interface import (
 )
 from tests.simulation.charm.cluster_model import Cluster
 
+ENDS_OF_COPIES = (
+    ".bak",
+    " copy",
+    ".1",
+    "-2026-12-18",
+    "-18-12-2026",
+    ".20261218",
+    ".20261218140320",
+)
+"""What an operator appends to the name of a folder."""
+
 
 class FakeStore:
     """A bucket in memory."""
@@ -92,6 +103,7 @@ class FakeStore:
 
     def list_snapshots(self, folder: str = "") -> tuple[SnapshotEntry, ...]:
         names = sorted(n for n in self.objects if n.startswith(folder) and "/changes/" not in n)
+        names.sort(key=lambda name: Path(name).name)
         return tuple(
             SnapshotEntry(Path(name), 4, self.made.get(name, "2026-01-02"))
             for name in reversed(names)

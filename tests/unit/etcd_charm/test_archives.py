@@ -12,7 +12,7 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
-from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
+from etcd_charm.cluster.interfaces.buckets import Bucket, format_place, list_outdated
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
@@ -36,7 +36,7 @@ from etcdwire.hot import encode_key_value
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time, parse_time
 from tests.unit.etcd_charm.conftest import app_bag
-from tests.unit.etcd_charm.fake_engine import FakeStore
+from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
 from tests.unit.etcd_charm.test_operations import silence
 from tests.unit.etcd_charm.test_reconcile_hooks import change
@@ -214,12 +214,34 @@ def test_changes_go_when_no_snapshot_that_is_kept_needs_them(store):
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}, "none says where it is"
 
 
-@pytest.mark.parametrize("folder", ["1.bak", "1 copy", "saved"])
+@pytest.mark.parametrize("folder", ["saved", *(f"1{end}" for end in ENDS_OF_COPIES)])
 def test_a_folder_that_somebody_else_has_made_is_left_alone(store, folder):
+    archive = ArchiveStore(store, "app")
+    before = archive.list_continued()
     name = f"app/changes/{folder}/{name_segment(1, 10)}"
     store.objects[name] = make_segment(1, 10)
-    ArchiveStore(store, "app").drop_outdated("1", 2)
+    assert archive.begin("1")
+    assert archive.list_continued() == before
+    archive.drop_outdated("1", 2)
     assert name in store.objects
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["migration.tar.gz", "saved/etcd-snapshot-2.tar.gz", "saved/etcd-snapshot-2.tar.gz.enc"],
+)
+def test_a_file_that_somebody_else_has_put_there_costs_no_snapshot_its_changes(store, name):
+    store.objects[f"app/{name}"] = b""
+    store.places[f"app/{name}"] = format_place(1, 20, 22)
+    archive = ArchiveStore(store, "app")
+    archive.drop_outdated("1", 3)
+    assert min(archive.list_segments("1")) == Span(1, 10)
+
+
+@pytest.mark.parametrize("name", ["before-upgrade.tar.gz", "2025/etcd-snapshot-1.tar.gz"])
+def test_retention_deletes_only_scheduled_snapshots(name):
+    names = [f"app/scheduled/etcd-snapshot-{number}.tar.gz" for number in (2, 3, 4)]
+    assert list_outdated([*names, f"app/scheduled/{name}"], names[-1], 2) == names[:1]
 
 
 def test_segments_are_encrypted_like_snapshots(store, tmp_path):

@@ -32,6 +32,8 @@ CHANGES: Final = "changes"
 """The folder of an application's archived changes; each cluster has one below it."""
 SCHEDULED: Final = "scheduled"
 """The folder of its scheduled snapshots."""
+SNAPSHOT_PREFIX: Final = "etcd-snapshot-"
+"""What the names of the charm's snapshots begin with; the time follows."""
 KEY_FIELD: Final = "key"
 KEY_LENGTH_MIN: Final = 16
 """Shorter ones are soon guessed."""
@@ -202,6 +204,8 @@ def list_outdated(names: Iterable[str], newest: str, kept: int) -> list[str]:
     """Return the snapshots of a folder that go, so that so many stay up to the one just taken.
 
     Names say times. Those with a later one stay until it has come: a clock was wrong, and nobody knows
-    whether it was then or is now.
+    whether it was then or is now. So do files with other names, and those in other folders.
     """
-    return sorted((name for name in names if name < newest), reverse=True)[kept - 1 :]
+    start = "".join(newest.rpartition("/")[:2]) + SNAPSHOT_PREFIX
+    own = (name for name in names if name.startswith(start) and "/" not in name[len(start) :])
+    return sorted((name for name in own if name < newest), reverse=True)[kept - 1 :]

@@ -16,7 +16,8 @@ import re
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
-_NAME: Final = re.compile(r"([0-9a-f]+)(?:-(\d+)-(\d+)-(\d+)|\.(\d+))?")
+_NAME: Final = re.compile(r"([0-9a-f]+)(?:-(\d{9,10})-(0|\d{9,10})-(\d+)|\.(\d{9,10}))?")
+"""Seconds have so many digits from 1973 to 2286. A copy with a date behind its name is no history."""
 
 
 class History(NamedTuple):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED
+from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED, SCHEDULED, SNAPSHOT_PREFIX
 from etcd_charm.cluster.interfaces.histories import (
     find_end_s,
     is_end_known,
@@ -190,14 +190,20 @@ class ArchiveStore:
         """Return those of the newest snapshots that say where they are, the newest first.
 
         With an id that snapshot is among them, however old it is. Their histories are among the
-        folders, also where nothing was archived.
+        folders, also where nothing was archived. A file that somebody else has put there takes
+        no snapshot's place.
         """
         listed = self._objects.list_snapshots(self._folder)
-        entries = [*listed[:count], *(e for e in listed[count:] if str(e.path) == snapshot_id)]
+        newest = {*listed[:count], *list(filter(self._is_own, listed))[:count]}
+        entries = [one for one in listed if one in newest or str(one.path) == snapshot_id]
         places = [(entry, self._objects.read_place(str(entry.path))) for entry in entries]
         folders = self._list_folders()
         bases = [base for one in places if (base := _read_base(*one, folders))]
         return bases, {base.history: {} for base in bases} | folders
+
+    def _is_own(self, entry: SnapshotEntry) -> bool:
+        folders = Path(self._folder), Path(self._folder, SCHEDULED)
+        return entry.path.parent in folders and entry.path.name.startswith(SNAPSHOT_PREFIX)
 
     def list_continued(
         self, kept: int = 0, snapshot_id: str = "", present: Present = UNKNOWN

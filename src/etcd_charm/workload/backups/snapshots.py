@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import SCHEDULED, list_outdated
+from etcd_charm.cluster.interfaces.buckets import SCHEDULED, SNAPSHOT_PREFIX, list_outdated
 from etcd_charm.workload.backups import encryption, room
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
@@ -114,7 +114,7 @@ def pack_snapshot(
         NeedsOperator: it would fill the disk of ``data``, the member's directory.
     """
     stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime())
-    path = target / f"etcd-snapshot-{stamp}.tar.gz"
+    path = target / f"{SNAPSHOT_PREFIX}{stamp}.tar.gz"
 
     def write(temporary: Path) -> None:
         database = temporary.with_name(DATABASE)
@@ -240,7 +240,9 @@ def read_revision(tool: Path, database: Path) -> int:
 
 def list_snapshots(target: Path) -> tuple[SnapshotEntry, ...]:
     """Return the snapshots in a folder, the newest first."""
-    found = sorted(target.glob("etcd-snapshot-*.tar.gz"), key=lambda path: path.name, reverse=True)
+    found = sorted(
+        target.glob(f"{SNAPSHOT_PREFIX}*.tar.gz"), key=lambda path: path.name, reverse=True
+    )
     return tuple(
         SnapshotEntry(
             path,
