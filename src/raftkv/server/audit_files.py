@@ -6,7 +6,9 @@ import contextlib
 import glob
 import gzip
 import os
+import re
 import stat
+import time
 import zlib
 from collections.abc import Callable
 from dataclasses import replace
@@ -22,10 +24,13 @@ READ_BYTES: Final = 64 << 10
 """What a damaged archive may keep of the bytes before the damage."""
 HEAD_BYTES: Final = 40
 """Have the time of the first line, and no line is shorter."""
+BEGIN_BYTES: Final = 4096
+"""Have a time, also behind what a power cut has left."""
 TRIES: Final = 3
 """For one piece, while files get other names."""
 UNREAD_SUFFIXES: Final = (".xz", ".bz2", ".zst", ".lz4", ".lzma", ".lzo", ".zip", ".Z")
 """Other ways in which logrotate may compress."""
+_TIME: Final = re.compile(rb'\{"time":"([^"]+)"')
 
 
 @frozen
@@ -133,8 +138,19 @@ class AuditFiles:
                 continue
             if stat.S_ISREG(status.st_mode) and status.st_mtime * 1000 >= since_ms:
                 number = status.st_ino ^ _hash_head(path) << 31
-                found.append((path != self._path, -status.st_mtime_ns, number, path))
-        return [(number, path) for _, _, number, path in sorted(found)]
+                # Of two that begin alike, the smaller one may be a part of the other.
+                place = _find_begin(path, status), status.st_size, status.st_mtime_ns
+                found.append((path == self._path, place, number, path))
+        return [(number, path) for _, _, number, path in sorted(found, reverse=True)]
+
+
+def _find_begin(path: Path, status: os.stat_result) -> bytes:
+    """The time of a file's first line, or else its own. That is the present for one that was copied."""
+    with contextlib.suppress(OSError, EOFError, zlib.error), path.open("rb") as opened:
+        file = gzip.GzipFile(fileobj=opened) if path.suffix == ".gz" else opened
+        if found := _TIME.search(file.read(BEGIN_BYTES)):
+            return found[1]
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(status.st_mtime)).encode()
 
 
 def _hash_head(path: Path) -> int:

@@ -123,3 +123,25 @@ def test_a_rotation_at_any_moment_of_a_search_hides_no_line(
             assert found == lines, moment
             if not has_rotated:
                 break
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_files_are_searched_by_the_times_of_their_lines(tmp_path: Path, seed: int) -> None:
+    """``raftkvctl audit`` stops once it has enough. A file that was unpacked or copied looks new."""
+    rng = random.Random(seed)
+    line = b'{"time":"2027-01-%02dT12:00:00.00%dZ","method":"Put","key":"k"}\n'
+    days = [line % (20 - age, 1) + line % (20 - age, 2) for age in range(6)]
+    (tmp_path / "audit.log").write_bytes(days[0])
+    for age, text in enumerate(days[1:], 1):
+        whole = rng.choice((b"", b"\0\0\n")) + text
+        forms = {"": whole, ".gz": gzip.compress(whole)}
+        for end in rng.sample(list(forms), rng.randint(1, 2)):
+            path = tmp_path / f"audit.log.{age}{end}"
+            path.write_bytes(forms[end])
+            os.utime(path, (NOON_S, NOON_S + rng.randrange(1000)))
+    files = AuditFiles(str(tmp_path / "audit.log"))
+    pieces = [files.search((b"k", b""), 0, 0, 0)]
+    while (last := pieces[-1]).next_file_id:
+        pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
+    found = (b"\n".join((*piece.lines, b"")) for piece in pieces if piece.lines)
+    assert list(dict.fromkeys(found)) == days
