@@ -148,6 +148,7 @@ class FakeEngine:
         self.started_with = ""
         self.founded_token = ""
         self.has_left = False
+        self.diagnosis = "Nothing unusual."
         self.absences: tuple[tuple[MemberId, int], ...] = ()
         self.heirs: list[MemberId] = []
         self.prepared: list[Wanted] = []
@@ -378,7 +379,7 @@ class FakeEngine:
 
     def diagnose(self, urls: Sequence[str], *, since: str, at: str) -> str:
         self.cared.append(("diagnose", since, at))
-        return "Nothing unusual."
+        return self.diagnosis
 
     def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
         self.cared.append(("compact", revision, physical))

@@ -299,6 +299,16 @@ def test_diagnose_asks_for_a_time_or_a_moment(bench):
     ]
 
 
+def test_diagnose_tells_the_first_problems_of_a_day_that_had_many(bench):
+    b = bench()
+    state = b.found()
+    b.engine.diagnosis = "\n".join(f"{number}: The disk was slow." for number in range(10_000))
+    output = run_action(b, "diagnose", state)["output"]
+    assert len(output.encode()) < 128 << 10
+    assert output.startswith("0: The disk")
+    assert output.endswith(" more")
+
+
 def test_diagnose_needs_no_quorum(bench):
     b, state = with_three(bench)
     silence(b, "etcd1", "etcd2")

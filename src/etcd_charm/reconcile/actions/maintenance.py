@@ -17,6 +17,7 @@ from etcd_charm.reconcile.actions.context import (
     find_member,
     format_size,
     hash_at,
+    limit_lines,
     list_urls,
     name_of,
     read_revision,
@@ -133,7 +134,7 @@ class MaintenanceActions:
         if not urls:
             raise ActionRefused("no member answers: see juju status")
         text = self.context.workload.maintenance.diagnose(urls, since=since or "24h", at=at)
-        event.set_results({"output": text})
+        event.set_results({"output": limit_lines(text.splitlines())})
 
     def _debug(self, event: ops.ActionEvent) -> None:
         _, facts = self.context.observe()
