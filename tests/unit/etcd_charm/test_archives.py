@@ -878,3 +878,10 @@ def test_a_refusal_suggests_no_revision_that_is_refused_as_well(store, tmp_path)
     archive = ArchiveStore(store, "app")
     with pytest.raises(NeedsOperator, match=r"; id=app/etcd-snapshot-2.tar.gz alone restores"):
         archive.fetch(archive.choose(Point(revision=25)), tmp_path, revision=25)
+
+
+@pytest.mark.parametrize("now_s", [0, 2026, 946_684_800, NOON])
+def test_a_branch_is_known_as_one_whatever_the_clock_said(now_s):
+    first = make_branch("", now_s, 5)
+    assert parse_history(name_history(1, first)).shared == 5
+    assert parse_history(name_history(1, make_branch(first, now_s, 7))).shared == 7

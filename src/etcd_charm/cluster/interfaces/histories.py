@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 _NAME: Final = re.compile(r"([0-9a-f]+)(?:-(\d{9,10})-(0|\d{9,10})-(\d+)|\.(\d{9,10}))?")
 """Seconds have so many digits from 1973 to 2286. A copy with a date behind its name is no history."""
+_FIRST_S: Final = 100_000_000
 
 
 class History(NamedTuple):
@@ -40,7 +41,7 @@ def name_history(cluster_id: int, branch: str = "") -> str:
 def make_branch(parent: str, now_s: int, shared: int) -> str:
     """Return the branch after another one. It is the later one, whatever the clock says."""
     parent_s = int(parent.partition("-")[0] or 0)
-    return f"{max(now_s, parent_s + 1)}-{parent_s}-{shared}"
+    return f"{max(now_s, parent_s + 1, _FIRST_S)}-{parent_s}-{shared}"
 
 
 def parse_history(name: str) -> History | None:
