@@ -40,6 +40,7 @@ GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
 DAY_MS: Final = 86_400_000
 """A sample takes the place of the one that was so much earlier."""
+_ENDED: Final = attrgetter("ended_ms")
 
 
 @frozen
@@ -399,10 +400,12 @@ def _join(member: MemberHistory, names: Mapping[int, str]) -> list[Problem]:
 
 def _lacks_next(sample: MemberSample, interval_ms: int, samples: Sequence[MemberSample]) -> bool:
     """Whether a later day may have taken the place of the sample that came after one."""
-    for at_ms in range(sample.ended_ms + DAY_MS, samples[-1].ended_ms, DAY_MS):
-        later = samples[bisect_right(samples, at_ms, key=attrgetter("ended_ms"))]
+    at_ms = sample.ended_ms + DAY_MS
+    while at_ms < samples[-1].ended_ms:
+        later = samples[bisect_right(samples, at_ms, key=_ENDED)]
         if later.ended_ms <= at_ms + 3 * interval_ms:  # now and then a place is skipped
             return True
+        at_ms += max((later.ended_ms - at_ms) // DAY_MS, 1) * DAY_MS  # a clock may be years off
     return False
 
 
@@ -540,10 +543,11 @@ def _look_at_peers(
 def _add_effects(problem: Problem, members: Iterable[MemberHistory]) -> None:
     """Count what clients felt anywhere while it lasted, and shortly after."""
     for member in members:
-        for sample in member.samples:
-            if problem.began_ms < sample.ended_ms <= problem.ended_ms + GAP_MS:
-                problem.leader_changes = max(problem.leader_changes, sample.leader_changes)
-                problem.failed += sample.failed
+        first = bisect_right(member.samples, problem.began_ms, key=_ENDED)
+        end = bisect_right(member.samples, problem.ended_ms + GAP_MS, key=_ENDED)
+        for sample in member.samples[first:end]:
+            problem.leader_changes = max(problem.leader_changes, sample.leader_changes)
+            problem.failed += sample.failed
 
 
 def describe(problem: Problem, clock: Callable[[int], str]) -> list[str]:

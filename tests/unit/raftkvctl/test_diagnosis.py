@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import random
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,6 +21,7 @@ from raftkvctl.cluster.diagnosis import (
     DAY_MS,
     DISK_FULL,
     FILLING,
+    GAP_MS,
     NOT_FOLLOWING,
     RESTART,
     RETIRED,
@@ -321,3 +324,23 @@ def test_samples_of_earlier_days_make_no_absence_longer(seed: int, tmp_path: Pat
         if problem.evidence != f"it was away for {away_s} s":
             assert problem.evidence == UNKNOWN_ABSENCE
             assert stopped_ms < now_ms - DAY_MS
+
+
+def test_the_day_is_not_read_again_for_each_of_many_problems() -> None:
+    class Counted(list[MemberSample]):
+        passes = looks = 0
+
+        def __getitem__(self, at: Any) -> Any:
+            self.looks += 1
+            return super().__getitem__(at)
+
+        def __iter__(self) -> Iterator[MemberSample]:
+            self.passes += 1
+            return super().__iter__()
+
+    samples = Counted(quiet(n, is_disk_full=n % 10 == 0, failed=1) for n in range(1000))
+    samples.append(quiet(0, ended_ms=1000 * DAY_MS))  # by a clock that was ahead
+    problems = find_problems([MemberHistory("m1", 1, samples)])
+    assert [problem.failed for problem in problems] == [1 + GAP_MS // STEP_MS] * 100
+    assert samples.passes < 10
+    assert samples.looks < 100 * len(samples)
