@@ -34,6 +34,9 @@ NEW_CONNECTIONS_PER_S: Final = 50
 """Of TLS each costs milliseconds of a core."""
 DELAYED: Final = 100
 WRONG_CLOCK_MS: Final = 5000
+SYNCHRONISED_MS: Final = 600_000
+"""A machine that starts with a wrong clock has the right time after so long."""
+SAME_START_MS: Final = 1000
 BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
@@ -259,6 +262,7 @@ def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Proble
     for member in members:
         ahead_ms = member.ahead_ms - usual_ms if member.ahead_ms is not None else 0
         if abs(ahead_ms) < WRONG_CLOCK_MS:
+            _correct_starts(member.samples)
             continue
         text = f"it is {abs(ahead_ms) / 1000:.0f} s {'ahead' if ahead_ms > 0 else 'behind'}"
         found.append(Problem(CLOCK_WRONG, member.name, "", now_ms, now_ms, text, 1))
@@ -266,6 +270,18 @@ def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Proble
             for sample in member.samples:
                 sample.ended_ms -= ahead_ms
     return found
+
+
+def _correct_starts(samples: list[MemberSample]) -> None:
+    """Give the first samples of a run the time that its clock was set to soon after."""
+    jumps = (one for one in samples if one.clock_jump_ms and one.uptime_ms <= SYNCHRONISED_MS)
+    for jump in sorted(jumps, key=attrgetter("uptime_ms")):
+        began_ms = jump.ended_ms - jump.clock_jump_ms - jump.uptime_ms
+        for one in samples:
+            is_of_run = abs(one.ended_ms - one.uptime_ms - began_ms) < SAME_START_MS
+            if is_of_run and one.uptime_ms < jump.uptime_ms:
+                one.ended_ms += jump.clock_jump_ms
+    samples.sort(key=_ENDED)
 
 
 def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:

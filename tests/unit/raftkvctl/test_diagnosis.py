@@ -344,3 +344,22 @@ def test_the_day_is_not_read_again_for_each_of_many_problems() -> None:
     assert [problem.failed for problem in problems] == [1 + GAP_MS // STEP_MS] * 100
     assert samples.passes < 10
     assert samples.looks < 100 * len(samples)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("wrong_s", [(3600,), (21,), (-3600,), (-DAY_MS, 7), (3600, -3600)])
+def test_a_start_with_a_wrong_clock_makes_no_absence(
+    wrong_s: tuple[int, ...], *, is_new: bool
+) -> None:
+    """As on a machine whose hardware clock shows local time, until it is synchronised."""
+    errors = [*(1000 * error for error in wrong_s for _ in range(2)), *[0] * 8]
+    samples = [] if is_new else [quiet(n - 22, peers=[]) for n in range(10)]
+    for number, error_ms in enumerate(errors):
+        sample = quiet(number, uptime_ms=(number + 1) * STEP_MS, peers=[])
+        sample.ended_ms += error_ms
+        sample.clock_jump_ms = error_ms - errors[max(number - 1, 0)]
+        samples.append(sample)
+    members = [MemberHistory("m1", 1, sorted(samples, key=lambda one: one.ended_ms), ahead_ms=0)]
+    assert not compare_clocks(members, samples[-1].ended_ms)
+    found = [(p.evidence, p.ended_ms) for p in find_problems(members) if p.cause is RESTART]
+    assert found == ([] if is_new else [("it was away for 60 s", quiet(0).ended_ms)])
