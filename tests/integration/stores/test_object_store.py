@@ -16,6 +16,7 @@ from minio.commonconfig import ENABLED
 from minio.versioningconfig import VersioningConfig
 
 from etcd_charm.cluster.interfaces.buckets import Bucket
+from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups import object_store
 from etcd_charm.workload.backups.encryption import measure
 from etcd_charm.workload.backups.object_store import PART_BYTES, ObjectStore
@@ -193,3 +194,20 @@ def test_small_objects_are_listed_read_moved_and_removed(
     assert list(store.read_all(names[:1], 5)) == [(names[0], b"")]
     store.remove([f"app/changes/1/{number:02d}" for number in range(21)])
     assert store.list_names("app") == ["scheduled/etcd-snapshot-1.tar.gz"]
+
+
+@pytest.mark.parametrize("made", ["", "app/", "app/kept/", "app/scheduled/", "app/changes/1/"])
+def test_a_folder_that_was_made_in_a_console_is_no_obstacle(
+    server: BucketServer, tmp_path: Path, made: str
+) -> None:
+    """It is an empty object whose name ends with a slash, and is listed within itself."""
+    store = ObjectStore(replace(make_bucket(server), path=tmp_path.name))
+    path = tmp_path / "etcd-snapshot-2026-02-01-00.00.00.tar.gz"
+    path.write_bytes(b"data")
+    snapshot_id = store.put(path, "app/scheduled")
+    with store._connect() as client:
+        client.put_object(make_bucket(server).name, f"{tmp_path.name}/{made}", io.BytesIO(), 0)
+    store.keep_newest(snapshot_id, 1)
+    for folder in ("", "app"):
+        assert [str(entry.path) for entry in store.list_snapshots(folder)] == [snapshot_id]
+    assert not ArchiveStore(store, "app").list_segments("1")
