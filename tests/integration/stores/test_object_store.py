@@ -196,11 +196,13 @@ def test_small_objects_are_listed_read_moved_and_removed(
     assert store.list_names("app") == ["scheduled/etcd-snapshot-1.tar.gz"]
 
 
-@pytest.mark.parametrize("made", ["", "app/", "app/kept/", "app/scheduled/", "app/changes/1/"])
-def test_a_folder_that_was_made_in_a_console_is_no_obstacle(
+@pytest.mark.parametrize(
+    "made", ["", "app/", "app/kept/", "app/scheduled/", "app/changes/1/", "app//x.tar.gz"]
+)
+def test_a_folder_that_was_made_by_hand_is_no_obstacle(
     server: BucketServer, tmp_path: Path, made: str
 ) -> None:
-    """It is an empty object whose name ends with a slash, and is listed within itself."""
+    """A console makes it an empty object whose name ends with a slash. That is listed within itself."""
     store = ObjectStore(replace(make_bucket(server), path=tmp_path.name))
     path = tmp_path / "etcd-snapshot-2026-02-01-00.00.00.tar.gz"
     path.write_bytes(b"data")

@@ -198,13 +198,14 @@ class ObjectStore(SnapshotStore):
     def _walk(self, client: minio.Minio, prefix: str) -> Iterator[Any]:
         """All objects below a prefix, but for archived changes: there are thousands of them.
 
-        A folder that was made in a store's console is an object, and is listed within itself.
+        A folder that was made in a store's console is an object, and is listed within itself. One
+        without a name, between two slashes, has no place in an id.
         """
         for entry in client.list_objects(self._bucket.name, prefix):
             name = str(entry.object_name)
             if not entry.is_dir:
                 yield entry
-            elif name != prefix and not name.endswith(f"/{CHANGES}/"):
+            elif name != prefix and not name.endswith((f"/{CHANGES}/", "//")):
                 yield from self._walk(client, name)
 
     def read_place(self, snapshot_id: str) -> str:
