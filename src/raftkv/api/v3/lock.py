@@ -125,8 +125,8 @@ class _Candidacy:
         self._written_at = 0
         """The revision at which this call wrote the key; 0 if it only found it."""
         self.lease = lease
-        self.seen_at = 0
-        """The revision at which the place was taken, or the last wait ended: what is answered."""
+        self.led_at = 0
+        """If it led already with another value, the revision before the new one: etcd answers that."""
         self.key = b""
         self.revision = 0
 
@@ -156,7 +156,6 @@ class _Candidacy:
     def _entered(self, body: bytes) -> None:
         answer = decode(m.TxnResponse, body)
         self.revision = answer.header.revision if answer.header is not None else 0
-        self.seen_at = self.revision
         if answer.succeeded:
             self._written_at = self.revision
             self._check()
@@ -166,8 +165,10 @@ class _Candidacy:
         self.revision = found.kvs[0].create_revision
         if self._value is None or found.kvs[0].value == self._value:
             self._check()
-        else:
-            self._write(m.PutRequest(self.key, self._value, self.lease), self._check)
+            return
+        if _first(self._host, self._prefix, self.revision) is None:
+            self.led_at = self._host.machine.kv.revision
+        self._write(m.PutRequest(self.key, self._value, self.lease), self._check)
 
     def _write(self, put: m.PutRequest, otherwise: Callable[[], None]) -> None:
         """Write the key again and go on, unless the place was given up meanwhile."""
@@ -261,7 +262,6 @@ class _Candidacy:
         except ApiError as error:
             self.leave(error)
             return
-        self.seen_at = self._host.machine.kv.revision
         self._check()
 
     def _identify(self) -> Identity | None:
@@ -379,11 +379,11 @@ def _header(host: Host, revision: int = 0) -> m.ResponseHeader:
 
 
 def lock(host: Host, call: Call, data: bytes) -> None:
-    """Lock: answered when the lock is held."""
+    """Lock: answered when the lock is held, with a revision at which it is: clients fence with that."""
     request = decode_request(ml.LockRequest, data)
 
     def won(held: _Candidacy) -> None:
-        call.ok(encode(ml.LockResponse(_header(host, held.seen_at), held.key)))
+        call.ok(encode(ml.LockResponse(_header(host), held.key)))
 
     _Candidacy(host, call, request.name, request.lease, None, won).begin()
 
@@ -400,7 +400,7 @@ def campaign(host: Host, call: Call, data: bytes) -> None:
 
     def won(elected: _Candidacy) -> None:
         leader = ml.LeaderKey(request.name, elected.key, elected.revision, elected.lease)
-        call.ok(encode(ml.CampaignResponse(_header(host, elected.seen_at), leader)))
+        call.ok(encode(ml.CampaignResponse(_header(host, elected.led_at), leader)))
 
     _Candidacy(host, call, request.name, request.lease, request.value, won).begin()
 

@@ -13,8 +13,9 @@ from functools import partial
 
 import pytest
 
+from etcdwire import messages as m
 from etcdwire import messages_lock as ml
-from etcdwire.protobuf import encode
+from etcdwire.protobuf import decode, encode
 from raftkv.api.host import Waiter
 from raftkv.replica.codecs.commands import encode_compact, encode_grant
 from raftkv.replica.effects import Rejected, Rejection
@@ -33,7 +34,15 @@ class Delaying(OneMember):
         self.delayed: list[Callable[[], None]] = []
 
     def propose(self, command: bytes, waiter: Waiter) -> None:
-        self.delayed.append(lambda: waiter.applied(self.apply(command)))
+        self.delayed.append(partial(self._carry_out, command, waiter))
+
+    def _carry_out(self, command: bytes, waiter: Waiter) -> None:
+        """A member may apply further entries before it answers."""
+        answer = partial(waiter.applied, self.apply(command))
+        if self.chance.random() < 0.3:
+            self.delayed.append(answer)
+        else:
+            answer()
 
     def read(self, waiter: Waiter) -> None:
         fail = partial(waiter.rejected, Rejected([], Rejection.LEADER_CHANGED))
@@ -51,6 +60,12 @@ class Leaving(Answer):
     """A call whose caller may leave."""
 
     has_left: bool = False
+
+    @property
+    def revision(self) -> int:
+        """Of its answer's header, which comes first in both kinds."""
+        header = decode(m.CompactionResponse, self.body or b"").header
+        return header.revision if header is not None else 0
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         if callback is not None and self.has_left:
@@ -111,6 +126,7 @@ def tell(seed: int, method: str) -> int:
         member.apply(encode_grant(one.lease, 100))
     impatience = chance.choice((0.2, 0.35, 0.5))
     held_count = 0
+    first_since: dict[bytes, int] = {}
     for _ in range(STEPS):
         if chance.random() < impatience:
             chance.choice(candidates).act(member, method)
@@ -123,7 +139,11 @@ def tell(seed: int, method: str) -> int:
         queue = sorted((kv.numbers(one.key)[1], one.key) for one in candidates)
         first = [key for created, key in queue if created][:1]
         assert holders in ([], first), f"seed {seed}"
+        first_since = {key: first_since.get(key, kv.revision) for key in first}
         held_count += len(holders)
+        for one in candidates:
+            if one.asking is not None and one.is_holding:
+                assert one.asking.revision >= first_since[one.key], f"seed {seed}"
     return held_count
 
 

@@ -147,6 +147,24 @@ def test_who_asks_again_keeps_the_lock_however_late_the_first_call_is_given_up(
     assert member.machine.kv.latest(b"l/2") is not None
 
 
+def test_a_lock_is_answered_with_a_revision_at_which_it_was_held(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Clients fence with it. A member that lags applies the release before it answers."""
+    member = with_leases(2)
+    lock(member, 1)
+    commands: list[tuple[bytes, Waiter]] = []
+    with monkeypatch.context() as lagging:
+        lagging.setattr(member, "propose", lambda *one: commands.append(one))
+        waiting = lock(member, 2)
+    command, waiter = commands.pop()
+    entered = member.apply(command)
+    released = member.must("Unlock", ml.UnlockRequest(b"l/1"), ml.UnlockResponse)
+    waiter.applied(entered)
+    assert holds(waiting, 2)
+    assert decode(ml.LockResponse, waiting.body or b"").header == released.header
+
+
 def test_a_lock_that_was_won_at_once_is_taken_again_without_a_write() -> None:
     member = with_leases(1)
     lock(member, 1)
