@@ -14,7 +14,7 @@ import struct
 from collections.abc import Callable, Iterable
 from dataclasses import field
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from etcdwire.data_classes import changeable
 from etcdwire.errors import LEASE_EXISTS, LEASE_NOT_FOUND
@@ -49,6 +49,14 @@ class Lease:
         while self.order and self.order[-1] not in self.keys:
             self.order.pop()
         return list(islice(filter(self.keys.__contains__, reversed(self.order)), count))
+
+
+class Expired(NamedTuple):
+    """What an expiry did."""
+
+    lease_ids: list[int]
+    """Those that have ended, or lost some of their keys."""
+    keys: list[bytes]
 
 
 class Lessor:
@@ -146,15 +154,13 @@ class Lessor:
         )
         self.changed.append(lease.lease_id)
 
-    def expire(
-        self, lease_ids: Iterable[int], delete: Callable[[list[bytes]], None]
-    ) -> list[bytes]:
-        """End leases whose time is over; ``delete`` deletes keys as one revision. Returns all of these.
+    def expire(self, lease_ids: Iterable[int], delete: Callable[[list[bytes]], None]) -> Expired:
+        """End leases whose time is over; ``delete`` deletes keys as one revision.
 
         A lease with more than ``KEYS_PER_REVISION`` keys loses them in several revisions, each by
         an entry of its own, so that no other request waits for all of them.
         """
-        deleted: list[bytes] = []
+        expired = Expired([], [])
         for lease_id in lease_ids:
             lease = self.leases.get(lease_id)
             if lease is None:
@@ -162,12 +168,13 @@ class Lessor:
             has_more = len(lease.keys) > limits.KEYS_PER_REVISION
             keys = lease.list_first(limits.KEYS_PER_REVISION)
             delete(keys)
-            deleted += keys
+            expired.lease_ids.append(lease_id)
+            expired.keys.extend(keys)
             if has_more:
                 self.begin_end(lease)
             else:
                 self.remove(lease)
-        return deleted
+        return expired
 
     def is_void(self, proposed_in: int, applied_in: int) -> bool:
         """Whether an entry that rests on a leader's clock is that of a leader of before.

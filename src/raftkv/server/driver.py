@@ -396,7 +396,7 @@ class Driver:
 
     def _own_waiter(self, command: bytes) -> Waiter:
         if self.audit is not None and command[0] == CommandKind.LEASE_EXPIRE:
-            return AuditedExpiry(self.audit, command)
+            return AuditedExpiry(self.audit)
         return OwnWaiter()
 
     def _persist_inline(self, writes: Sequence[Persist], follow: list[Input]) -> bool:

@@ -25,7 +25,7 @@ from raftkv.api.host import Host
 from raftkv.api.pages.http import Headers, HttpReply, HttpRequest
 from raftkv.api.v2 import access as v2_access
 from raftkv.api.v2.keys import PREFIX
-from raftkv.replica.codecs.commands import decode_lease_expire
+from raftkv.lease.lessor import Expired
 from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 
@@ -254,17 +254,16 @@ def _find_user(request: HttpRequest, status: int) -> str:
 class AuditedExpiry:
     """Leases that this leader lets end (``host.Waiter``): their keys are deleted without a request."""
 
-    def __init__(self, sink: AuditSink, command: bytes) -> None:
+    def __init__(self, sink: AuditSink) -> None:
         self._sink = sink
-        self._leases = decode_lease_expire(command)[1]
 
     def applied(self, result: object) -> None:
-        """They have ended, or lost some of their keys; unless the cluster refused that."""
-        if not isinstance(result, list):
+        """Log those that it concerned: a client or an earlier expiry may have come first."""
+        if not isinstance(result, Expired) or not result.lease_ids:
             return
-        text = " ".join(map(str, self._leases)).encode()
+        text = " ".join(map(str, result.lease_ids)).encode()
         ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
-        ended.leased = result
+        ended.leased = result.keys
         self._sink.note(ended)
 
     def ready(self) -> None:

@@ -33,7 +33,7 @@ from raftkv.auth.state import REQUESTS, AuthOp, AuthState
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.auth.v2_state import Answer, V2Auth, V2AuthError, V2AuthOp
 from raftkv.backend.schema import Table
-from raftkv.lease.lessor import Lessor
+from raftkv.lease.lessor import Expired, Lessor
 from raftkv.replica import limits
 from raftkv.replica.codecs.commands import (
     CLIENT_KINDS,
@@ -573,10 +573,10 @@ class Machine:
         self._note_guards()
         return self.kv.revision, b"\1" if concerned else b""
 
-    def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | list[bytes] | None:
-        """The result of an expiry is the keys that it deleted, or None if it is void."""
+    def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | Expired | None:
+        """The result of an expiry is what it did, or None if it is void."""
         lessor = self.lessor
-        deleted: list[bytes] | None = None
+        expired: Expired | None = None
         if kind == CommandKind.LEASE_GRANT:
             lessor.grant(*decode_grant(data))
         elif kind == CommandKind.LEASE_REVOKE:
@@ -588,14 +588,14 @@ class Machine:
         elif kind == CommandKind.LEASE_EXPIRE:
             term, lease_ids = decode_lease_expire(data)
             if not lessor.is_void(term, self._term):
-                deleted = lessor.expire(lease_ids, self._delete_keys)
+                expired = lessor.expire(lease_ids, self._delete_keys)
         else:
             term, left = decode_checkpoint(data)
             if not lessor.is_void(term, self._term):
                 for lease_id, left_s in left:
                     lessor.checkpoint(lease_id, left_s)
         self._chain_other(data, len(lessor.leases))
-        return deleted if kind == CommandKind.LEASE_EXPIRE else (self.kv.revision, b"")
+        return expired if kind == CommandKind.LEASE_EXPIRE else (self.kv.revision, b"")
 
     @property
     def known_ms(self) -> int:

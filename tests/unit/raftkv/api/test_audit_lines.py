@@ -226,13 +226,23 @@ def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember
     for key in (b"moved", *keys[1:]):
         host.must("Put", m.PutRequest(key, b"", 7), m.PutResponse)
     void, due = (encode_lease_expire(term, [7]) for term in (host.term + 1, host.term))
-    proposed = [(one, AuditedExpiry(host.audit, one)) for one in (void, due, due, due)]
+    proposed = [(one, AuditedExpiry(host.audit)) for one in (void, due, due, due)]
     host.must("Put", m.PutRequest(b"moved"), m.PutResponse)
     host.must("Put", m.PutRequest(keys[0], b"", 7), m.PutResponse)
     for command, waiter in proposed:
         waiter.applied(host.apply(command))
     lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
     assert [change["key"].encode() for line in lines for change in line["changes"]] == keys
+
+
+def test_an_expiry_names_only_the_leases_that_it_ended(host: OneMember) -> None:
+    for lease in (7, 8):
+        host.must("LeaseGrant", m.LeaseGrantRequest(60, lease), m.LeaseGrantResponse)
+    host.must("LeaseRevoke", m.LeaseRevokeRequest(7), m.LeaseRevokeResponse)
+    for named in ([7, 8], [7, 8], []):
+        AuditedExpiry(host.audit).applied(host.apply(encode_lease_expire(host.term, named)))
+    lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
+    assert [line["leases"] for line in lines] == [["0000000000000008"]]
 
 
 def ask_as(host: OneMember, login: bytes, method: str, path: str, body: bytes = b"") -> tuple:

@@ -166,4 +166,4 @@ def test_the_first_keys_go_first_whatever_happens_between(
         if chance.random() < 0.3:  # a standby takes its primary's rows as they are
             lessor.attach(chance.randbytes(1), 1)
         first = sorted(lessor.leases[1].keys)[:3]
-        assert lessor.expire([1], partial(detach, lessor)) == first
+        assert lessor.expire([1], partial(detach, lessor)).keys == first

@@ -10,6 +10,7 @@ import pytest
 
 from raftkv.lease import limits
 from raftkv.lease.clock import RETRY_MS
+from raftkv.lease.lessor import Expired
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.commands import CommandKind, encode_as_user, encode_grant, encode_revoke
 from raftkv.replica.inputs import AskLeases, Boot, Input, Persisted, Propose, Tick
@@ -45,6 +46,8 @@ class Promises(Machine):
         for command in commands:
             before = set(leases)
             results += super().apply(index, term, [command], local)
+            if isinstance(results[-1], Expired):  # the audit log names these
+                assert sorted(results[-1].lease_ids) == sorted(before - leases.keys())
             for one in leases.keys() - before:
                 self._until_ms[one] = self.now_ms + leases[one].granted_s * 1000
             for one in before:
