@@ -390,8 +390,11 @@ def lock(host: Host, call: Call, data: bytes) -> None:
 
 def unlock(host: Host, call: Call, data: bytes) -> None:
     request = decode_request(ml.UnlockRequest, data)
-    step = _Step(call, lambda _: call.ok(encode(ml.UnlockResponse(_header(host)))))
-    v3_kv.delete_range(host, step, encode(m.DeleteRangeRequest(request.key)))
+
+    def deleted(body: bytes) -> None:
+        call.ok(encode(ml.UnlockResponse(decode(m.DeleteRangeResponse, body).header)))
+
+    v3_kv.delete_range(host, _Step(call, deleted), encode(m.DeleteRangeRequest(request.key)))
 
 
 def campaign(host: Host, call: Call, data: bytes) -> None:
@@ -410,15 +413,11 @@ def _as_leader(
     call: Call,
     leader: ml.LeaderKey,
     operation: m.RequestOp,
-    then: Callable[[bool], None],
+    then: Callable[[m.TxnResponse], None],
 ) -> None:
     guard = m.Compare(target=m.CompareTarget.CREATE, key=leader.key, create_revision=leader.rev)
     txn = m.TxnRequest([guard], [operation])
-
-    def done(body: bytes) -> None:
-        then(decode(m.TxnResponse, body).succeeded)
-
-    v3_kv.txn(host, _Step(call, done), encode(txn))
+    v3_kv.txn(host, _Step(call, lambda body: then(decode(m.TxnResponse, body))), encode(txn))
 
 
 def proclaim(host: Host, call: Call, data: bytes) -> None:
@@ -429,9 +428,9 @@ def proclaim(host: Host, call: Call, data: bytes) -> None:
         raise _MISSING_LEADER.copy()
     put = m.RequestOp(request_put=m.PutRequest(leader.key, request.value, leader.lease))
 
-    def then(is_leader: bool) -> None:  # noqa: FBT001 - a callback
-        if is_leader:
-            call.ok(encode(ml.ProclaimResponse(_header(host))))
+    def then(answer: m.TxnResponse) -> None:
+        if answer.succeeded:
+            call.ok(encode(ml.ProclaimResponse(answer.header)))
         else:
             call.fail(_NOT_LEADER)
 
@@ -446,7 +445,7 @@ def resign(host: Host, call: Call, data: bytes) -> None:
         raise _MISSING_LEADER.copy()
     delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(leader.key))
     _as_leader(
-        host, call, leader, delete, lambda _: call.ok(encode(ml.ResignResponse(_header(host))))
+        host, call, leader, delete, lambda done: call.ok(encode(ml.ResignResponse(done.header)))
     )
 
 

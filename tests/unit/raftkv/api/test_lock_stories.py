@@ -7,6 +7,7 @@ hears late that its caller has left.
 from __future__ import annotations
 
 import random
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +18,7 @@ from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode, encode
 from raftkv.api.host import Waiter
-from raftkv.replica.codecs.commands import encode_compact, encode_grant
+from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_grant
 from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import METHODS, Answer, OneMember
 
@@ -32,6 +33,8 @@ class Delaying(OneMember):
         super().__init__()
         self.chance = chance
         self.delayed: list[Callable[[], None]] = []
+        self.deleted_at: defaultdict[bytes, set[int]] = defaultdict(set)
+        """By key, the revisions that its unlocks have left the store at."""
 
     def propose(self, command: bytes, waiter: Waiter) -> None:
         self.delayed.append(partial(self._carry_out, command, waiter))
@@ -39,6 +42,9 @@ class Delaying(OneMember):
     def _carry_out(self, command: bytes, waiter: Waiter) -> None:
         """A member may apply further entries before it answers."""
         answer = partial(waiter.applied, self.apply(command))
+        if command[0] == CommandKind.DELETE_RANGE:
+            key = decode(m.DeleteRangeRequest, command[1:]).key
+            self.deleted_at[key].add(self.machine.kv.revision)
         if self.chance.random() < 0.3:
             self.delayed.append(answer)
         else:
@@ -60,12 +66,6 @@ class Leaving(Answer):
     """A call whose caller may leave."""
 
     has_left: bool = False
-
-    @property
-    def revision(self) -> int:
-        """Of its answer's header, which comes first in both kinds."""
-        header = decode(m.CompactionResponse, self.body or b"").header
-        return header.revision if header is not None else 0
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         if callback is not None and self.has_left:
@@ -116,6 +116,12 @@ class Candidate:
         self.asking = None
 
 
+def revision_of(answer: Answer) -> int:
+    """That of its header, which comes first in all kinds."""
+    header = decode(ml.UnlockResponse, answer.body or b"").header
+    return header.revision if header is not None else 0
+
+
 def tell(seed: int, method: str) -> int:
     """One story; in how many of its steps the lock was held."""
     chance = random.Random(seed)
@@ -143,7 +149,9 @@ def tell(seed: int, method: str) -> int:
         held_count += len(holders)
         for one in candidates:
             if one.asking is not None and one.is_holding:
-                assert one.asking.revision >= first_since[one.key], f"seed {seed}"
+                assert revision_of(one.asking) >= first_since[one.key], f"seed {seed}"
+            if one.unlocking is not None and one.unlocking.body is not None:
+                assert revision_of(one.unlocking) in member.deleted_at[one.key], f"seed {seed}"
     return held_count
 
 

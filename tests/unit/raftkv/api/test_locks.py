@@ -165,6 +165,29 @@ def test_a_lock_is_answered_with_a_revision_at_which_it_was_held(
     assert decode(ml.LockResponse, waiting.body or b"").header == released.header
 
 
+@pytest.mark.parametrize("method", ["Unlock", "Proclaim", "Resign"])
+def test_a_change_is_answered_with_its_own_revision(
+    method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A watch from the next one on then misses nothing."""
+    member = with_leases(1)
+    leader = member.must("Campaign", ml.CampaignRequest(b"l", 1, b"a"), ml.CampaignResponse).leader
+    request = {
+        "Unlock": ml.UnlockRequest(b"l/1"),
+        "Proclaim": ml.ProclaimRequest(leader, b"b"),
+        "Resign": ml.ResignRequest(leader),
+    }[method]
+    commands: list[tuple[bytes, Waiter]] = []
+    with monkeypatch.context() as lagging:
+        lagging.setattr(member, "propose", lambda *one: commands.append(one))
+        answer = member.call(method, request)
+    command, waiter = commands.pop()
+    result, changed_at = member.apply(command), member.machine.kv.revision
+    member.must("Put", m.PutRequest(b"other"), m.PutResponse)
+    waiter.applied(result)
+    assert answer.body == member.headers.encode(changed_at, member.term)
+
+
 def test_a_lock_that_was_won_at_once_is_taken_again_without_a_write() -> None:
     member = with_leases(1)
     lock(member, 1)
