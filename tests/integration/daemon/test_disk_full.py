@@ -17,7 +17,6 @@ from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.server.following.calls import announce, takes_writes
-from raftkv.server.following.proposals import WINDOW
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk
@@ -312,11 +311,12 @@ def test_a_full_standby_names_its_disk_once(
                 return re.findall("WARNING raftkv.following.*", log.read_text())
 
             wait_for(list_warnings, 20, "it warns")
-            if not is_log_apart:  # each attempt loses a window of commands
-                lost = partial(
-                    standby.members[0].read_metric, "etcd_server_proposals_failed_total"
+            if not is_log_apart:  # each attempt asks the primary for its status
+                count = partial(
+                    primary.members[0].read_metric, 'grpc_server_started_total.*"Status".*'
                 )
-                wait_for(lambda: lost() > 2 * WINDOW, 20, "it has tried three times")
+                before = count()
+                wait_for(lambda: count() >= before + 6, 20, "it has tried again")
             (warning,) = list_warnings()
             assert "disk is full" in warning
             assert "disk is full" in str(client.status().errors)
