@@ -82,13 +82,16 @@ class Server:
             status, headers, answer = self.ask(
                 method, f"/v2/keys{path}", body, "application/x-www-form-urlencoded"
             )
+            index, said = int(headers.get("x-etcd-index", -1)), parse(answer)
+            if isinstance(said, dict) and said.get("action") == "expire":
+                # A wait names the index at which it came, which may be just after the expiry.
+                index = min(index, said["node"]["modifiedIndex"] - 1)
             out.append(
                 {
                     "status": status,
-                    "index": int(headers.get("x-etcd-index", -1))
-                    - (base if headers.get("x-etcd-index", "0") != "0" else 0),
+                    "index": index - (base if index > 0 else 0),
                     "raft": "x-raft-index" in headers,
-                    "body": normalise(parse(answer), base),
+                    "body": normalise(said, base),
                 }
             )
         return out
