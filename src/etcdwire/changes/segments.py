@@ -223,15 +223,8 @@ def make_link(rows: Iterable[Row], revision: int) -> bytes:
     return LINK_VERSION + hashlib.sha256(encode_rows(changes)).digest() if changes else b""
 
 
-def join_leases(earlier: Mapping[int, int], later: Mapping[int, int]) -> dict[int, int]:
-    """``Segment.leases`` of two segments: the later one counts, unless a lease had ended before."""
-    joined = dict(earlier)
-    add_leases(joined, later)
-    return joined
-
-
 def add_leases(leases: dict[int, int], later: Mapping[int, int]) -> None:
-    """``join_leases`` in place, for many segments: a day of them may name millions."""
+    """Add the ``leases`` of a later segment: it counts, unless a lease had ended before."""
     for lease, time in later.items():
         if time or lease not in leases:
             leases[lease] = time

@@ -12,7 +12,7 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from etcdwire.changes.rows import Row, revision_of
-from etcdwire.changes.segments import SegmentBuilder, join_leases, make_link, name_segment
+from etcdwire.changes.segments import SegmentBuilder, add_leases, make_link, name_segment
 from etcdwire.data_classes import changeable
 from kvclient.archive.errors import ArchiveError, DivergedError
 
@@ -194,7 +194,7 @@ class Collector:
         those that are ``unsure`` are asked for again.
         """
         times = {lease: granted_s.get(lease, 0) for lease in self._unasked}
-        self._leases = join_leases(self._leases, times)
+        add_leases(self._leases, times)
         self._unasked = {lease: left for lease in unsure if (left := self._unasked[lease] - 1)}
 
     def cut(self) -> tuple[str, bytes] | None:
