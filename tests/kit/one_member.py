@@ -300,3 +300,25 @@ class OneMember:
         later, self.later = self.later, []
         for callback in later:
             callback()
+
+
+Change = Callable[[OneMember], object]
+
+
+class Laggard(OneMember):
+    """Applies the news when it asks the others for anything."""
+
+    news: Change | None = None
+
+    def catch_up(self) -> None:
+        news, self.news = self.news, None
+        if news is not None:
+            news(self)
+
+    def read(self, waiter: Waiter) -> None:
+        self.catch_up()
+        super().read(waiter)
+
+    def propose(self, command: bytes, waiter: Waiter) -> None:
+        self.catch_up()
+        super().propose(command, waiter)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable
 from typing import Any, cast
 
 import pytest
@@ -13,35 +12,13 @@ from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import Message
 from raftkv.api.access import ATTEMPTS_MAX, Caller
-from raftkv.api.host import Waiter
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.pages.plain import handle_v2
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.state import AuthOp
 from raftkv.auth.v2_state import V2AuthOp
-from tests.kit.one_member import HttpAnswer, OneMember
+from tests.kit.one_member import Change, HttpAnswer, Laggard, OneMember
 from tests.unit.raftkv.api.test_auth import ROOT, USER, change, secured
-
-Change = Callable[[OneMember], object]
-
-
-class Laggard(OneMember):
-    """Applies the news when it asks the others for anything."""
-
-    news: Change | None = None
-
-    def catch_up(self) -> None:
-        news, self.news = self.news, None
-        if news is not None:
-            news(self)
-
-    def read(self, waiter: Waiter) -> None:
-        self.catch_up()
-        super().read(waiter)
-
-    def propose(self, command: bytes, waiter: Waiter) -> None:
-        self.catch_up()
-        super().propose(command, waiter)
 
 
 def of_v3(op: AuthOp, request: Message) -> Change:

@@ -24,7 +24,7 @@ from raftkv.auth.state import AuthOp
 from raftkv.replica.members.levels import LEVEL
 from raftkv.store import limits
 from raftkv.values import Member, MemberId, Membership
-from tests.kit.one_member import METHODS, HttpAnswer, OneMember, Stream
+from tests.kit.one_member import METHODS, HttpAnswer, Laggard, Stream
 from tests.unit.raftkv.api.test_auth import ROOT, USER, change, secured
 
 OTHER = 5
@@ -42,10 +42,9 @@ FOR_STANDBYS = {"Changes", "Grants"}
 """These answer from what one member has, and ask nobody."""
 
 
-class Laggard(OneMember):
-    """Auth is on, as this member learns when it asks the others for anything."""
+class OneOfTwo(Laggard):
+    """Counts the changes of membership that it is asked for."""
 
-    is_lagging = False
     changes_count = 0
     give: Callable[[Any], None]
 
@@ -53,19 +52,6 @@ class Laggard(OneMember):
     def membership(self) -> Membership:
         ids = (self.member_id, MemberId(OTHER))
         return Membership({i: Member(i, "m", (f"http://p{i}:1",)) for i in ids}, level=LEVEL)
-
-    def catch_up(self) -> None:
-        if self.is_lagging:
-            self.is_lagging = False
-            change(self, AuthOp.ENABLE, ma.Nothing())
-
-    def read(self, waiter: Waiter) -> None:
-        self.catch_up()
-        super().read(waiter)
-
-    def propose(self, command: bytes, waiter: Waiter) -> None:
-        self.catch_up()
-        super().propose(command, waiter)
 
     def change_membership(self, change: Any, waiter: Waiter) -> None:
         self.changes_count += 1
@@ -75,10 +61,12 @@ class Laggard(OneMember):
         return lambda: None
 
 
-def laggard() -> Laggard:
-    member = secured(Laggard)
+def laggard() -> OneOfTwo:
+    """Auth is on, as this member learns when it asks the others for anything."""
+    member = secured(OneOfTwo)
     change(member, AuthOp.DISABLE, ma.Nothing())
-    member.strict_reconfig, member.is_lagging = False, True
+    member.strict_reconfig = False
+    member.news = lambda one: change(one, AuthOp.ENABLE, ma.Nothing())
     return member
 
 
@@ -105,7 +93,7 @@ def test_nobody_changes_members_by_version_2(method: str, rest: str) -> None:
 def test_nobody_is_told_the_names_of_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "USAGE_STEP_ROWS", 1)
     member = laggard()
-    member.is_lagging = False
+    member.news = None
     for key in (b"a", b"b", b"c"):
         member.must("Put", m.PutRequest(key), m.PutResponse)
     answer = member.call_bytes(UNARY_BY_PATH[USAGE_PATH], encode(UsageRequest()), Caller())
