@@ -101,8 +101,9 @@ def test_a_single_member_waits_for_space_and_goes_on(tmp_path: Path, kind: str) 
     ):
         member, filler = cluster.members[0], disk / "filler"
 
-        def check_when(condition: Callable[[], bool], what: str) -> None:
-            wait_for(lambda: has_ended(member) or condition(), 60, what)
+        def check_when(condition: Callable[[], bool], what: str, timeout_s: int = 20) -> None:
+            wait_for(lambda: has_ended(member) or condition(), timeout_s, what)
+            assert not has_ended(member), "a full disk does not end the member"
             check_all(client, acknowledged)
 
         for key, value in {**acknowledged, b"deleted": b""}.items():
@@ -116,7 +117,7 @@ def test_a_single_member_waits_for_space_and_goes_on(tmp_path: Path, kind: str) 
             check_when(partial(is_written, client), "writes are served again, without a restart")
             fill(disk)
             write_until_refused(client, acknowledged)
-            check_when(partial(has_no_room_for_copy, disk, client), "a copy is refused")
+            check_when(partial(has_no_room_for_copy, disk, client), "a copy is refused", 60)
         member.kill()
         member.start()
         with restart_on_btrfs(kind, member, filler):
