@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -14,7 +15,7 @@ from etcdwire.protobuf import Message, decode, encode
 from raftkv.api.access import Caller, dispatch
 from raftkv.api.audit.lines import AuditSink
 from raftkv.api.calls import BodyWriter, GatheredBody
-from raftkv.api.host import FollowingProgress, Limits, Logins, Recheckable, Waiter
+from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Recheckable, Waiter
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import SimpleLogins
 from raftkv.api.measures.figures import Figures
@@ -138,6 +139,7 @@ class OneMember:
         self.now_ms = 1_000_000
         self.applied_index = Index(10)
         self.log_start = Index(0)
+        self.auth_changes: deque[AuthChange] = deque()
         self.bcrypt_cost = 4
         self.lease_ttl_min_s = 2
         self.clock = Leases(lambda: self.machine.lessor, 1000, incarnation=1)

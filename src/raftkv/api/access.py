@@ -225,25 +225,33 @@ class GuardedCall:
             self._is_caught_up = True
             when_caught_up(self._host, self._again)
 
-    def _attempt(self) -> None:
-        host = self._host
+    def check_caller(self) -> None:
+        """Set ``identity`` to what the caller may do now.
+
+        Raises:
+            ApiError: the caller does not reach the method's level.
+        """
         self.identity = None
-        if host.machine.auth.enabled and self._method.level is not Level.OPEN:
-            try:
-                identity = identify(host, self._caller)
-            except ApiError as error:
-                if (
-                    error == INVALID_AUTH_TOKEN
-                    and self._waits < TOKEN_WAITS_MAX
-                    and is_token_ahead(host, self._caller)
-                ):
-                    self._waits += 1
-                    host.call_later(TOKEN_WAIT_S, self._again)
-                    return
-                raise
+        if self._host.machine.auth.enabled and self._method.level is not Level.OPEN:
+            identity = identify(self._host, self._caller)
             if self._method.level is Level.ROOT and not identity.rights.is_root:
                 raise PERMISSION_DENIED.copy()
             self.identity = identity
+
+    def _attempt(self) -> None:
+        host = self._host
+        try:
+            self.check_caller()
+        except ApiError as error:
+            if (
+                error == INVALID_AUTH_TOKEN
+                and self._waits < TOKEN_WAITS_MAX
+                and is_token_ahead(host, self._caller)
+            ):
+                self._waits += 1
+                host.call_later(TOKEN_WAIT_S, self._again)
+                return
+            raise
         self._attempts += 1
         self._method.handler(host, self, self._data)
 

@@ -140,12 +140,15 @@ def undecodable(error: DecodeError) -> ApiError:
     return ApiError(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
+def as_caller(call: Call, command: bytes) -> bytes:
+    """A command that is void once its caller's rights may have changed."""
+    who = call.identity
+    return command if who is None else encode_as_user(who.name, who.revision, command)
+
+
 def propose(host: Host, call: Call, command: bytes) -> None:
     """Replicate a v3 write on behalf of its caller and answer with the result."""
-    identity = call.identity
-    if identity is not None:
-        command = encode_as_user(identity.name, identity.revision, command)
-    host.propose(command, WriteWaiter(host, call))
+    host.propose(as_caller(call, command), WriteWaiter(host, call))
 
 
 def demand_keys(host: Host) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
@@ -85,6 +86,16 @@ class Passwords(Protocol):
         Raises:
             UnavailableError: too many checks are waiting.
         """
+
+
+class AuthChange(Protocol):
+    """A change of users or roles that waits for its turn (``v3.auth_changes``)."""
+
+    def begin(self) -> None:
+        """Those before it have ended."""
+
+    def fail(self, error: ApiError) -> None:
+        """It will not get its turn."""
 
 
 class Listener(Protocol):
@@ -171,6 +182,8 @@ class Host(Protocol):
     new_voters_wait: bool
     """Whether a member that is added as a voter first catches up as a learner."""
     logins: Logins
+    auth_changes: deque[AuthChange]
+    """The first one is under way."""
     bcrypt_cost: int
     passwords: Passwords
     lease_ttl_min_s: int

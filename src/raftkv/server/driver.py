@@ -127,6 +127,7 @@ class Driver:
         if config.jwt is not None:
             self.logins = JwtLogins(self, config.jwt, time.time)
         self.passwords: host.Passwords = KnownPasswords(secrets.token_bytes(32))
+        self.auth_changes: deque[host.AuthChange] = deque()
         self.bcrypt_cost = config.bcrypt_cost
         self.lease_ttl_min_s = config.lease_ttl_min_s
         self.watch_streams: set[Recheckable] = set()

@@ -12,8 +12,9 @@ from etcdwire import messages_auth as ma
 from etcdwire.errors import ApiError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import Message, decode_request, encode
-from raftkv.api.calls import Call, ReadWaiter, propose, read
+from raftkv.api.calls import Call, ReadWaiter, read
 from raftkv.api.host import Host
+from raftkv.api.v3.auth_changes import propose_change
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.state import REQUESTS, ROOT, AuthOp
 from raftkv.replica.codecs.commands import encode_auth
@@ -31,7 +32,7 @@ _EVERYTHING: Final = ma.Permission(ma.PermissionType.READWRITE, b"", b"\0")
 def _writer(op: AuthOp) -> Callable[[Host, Call, bytes], None]:
     def write(host: Host, call: Call, data: bytes) -> None:
         decode_request(REQUESTS[op], data)  # damaged bytes end here, not in the log
-        propose(host, call, encode_auth(op, data))
+        propose_change(host, call, encode_auth(op, data))
 
     return write
 
@@ -53,7 +54,7 @@ def _check_name(name: str) -> None:
 def role_add(host: Host, call: Call, data: bytes) -> None:
     """RoleAdd."""
     _check_name(decode_request(ma.AuthRoleAddRequest, data).name)
-    propose(host, call, encode_auth(AuthOp.ROLE_ADD, data))
+    propose_change(host, call, encode_auth(AuthOp.ROLE_ADD, data))
 
 
 def role_grant_permission(host: Host, call: Call, data: bytes) -> None:
@@ -66,7 +67,7 @@ def role_grant_permission(host: Host, call: Call, data: bytes) -> None:
         is_range = not perm.range_end or perm.range_end == b"\0" or perm.key < perm.range_end
         if not perm.key or not is_range:
             raise errors.INVALID_AUTH_MANAGEMENT.copy()
-    propose(host, call, encode_auth(AuthOp.ROLE_GRANT_PERMISSION, data))
+    propose_change(host, call, encode_auth(AuthOp.ROLE_GRANT_PERMISSION, data))
 
 
 def user_add(host: Host, call: Call, data: bytes) -> None:
@@ -77,7 +78,7 @@ def user_add(host: Host, call: Call, data: bytes) -> None:
     _check_name(request.name)
     if request.options is not None and request.options.no_password:
         request.password = request.hashedPassword = ""
-        propose(host, call, encode_auth(AuthOp.USER_ADD, encode(request)))
+        propose_change(host, call, encode_auth(AuthOp.USER_ADD, encode(request)))
         return
     _hash_then_propose(host, call, AuthOp.USER_ADD, request)
 
@@ -97,7 +98,7 @@ def user_change_password(host: Host, call: Call, data: bytes) -> None:
     except ValueError:
         raise errors.NO_PASSWORD_USER.copy() from None
     request.hashedPassword = hashed.decode("latin-1")
-    propose(host, call, encode_auth(op, encode(request)))
+    propose_change(host, call, encode_auth(op, encode(request)))
 
 
 def _hash_then_propose(
@@ -111,7 +112,7 @@ def _hash_then_propose(
 
     def go_on(hashed: str) -> None:
         request.hashedPassword = hashed
-        propose(host, call, encode_auth(op, encode(request)))
+        propose_change(host, call, encode_auth(op, encode(request)))
 
     host.run_in_background(lambda: hash_password(password, cost), go_on)
 

@@ -1,0 +1,143 @@
+"""Many changes of users and roles at the same time are all carried out."""
+
+from __future__ import annotations
+
+from etcdwire import messages as m
+from etcdwire import messages_auth as ma
+from etcdwire.errors import NO_LEADER, PERMISSION_DENIED, TIMEOUT, TOO_MANY_REQUESTS
+from raftkv.api.access import ATTEMPTS_MAX
+from raftkv.api.host import Waiter
+from raftkv.api.v3.auth_changes import WAITING_MAX
+from raftkv.auth.state import AuthOp
+from raftkv.replica.effects import Rejected, Rejection
+from tests.kit.one_member import Answer, OneMember
+from tests.unit.raftkv.api.test_auth import ROOT, USER, change, secured
+
+MANY = 5 * ATTEMPTS_MAX
+
+
+class Batching(OneMember):
+    """Applies what was proposed together, once it is told to."""
+
+    batch: list[tuple[bytes, Waiter]] | None = None
+
+    def propose(self, command: bytes, waiter: Waiter) -> None:
+        if self.batch is None:
+            super().propose(command, waiter)
+        else:
+            self.batch.append((command, waiter))
+
+    def commit(self) -> int:
+        batch, self.batch = self.batch or [], []
+        for waiter, result in [(waiter, self.apply(command)) for command, waiter in batch]:
+            waiter.applied(result)
+        self.run_later()
+        return len(batch)
+
+    def commit_all(self) -> int:
+        """Returns how many commands the log got."""
+        commands = 0
+        while self.batch or self.later:
+            commands += self.commit()
+        return commands
+
+    def reject(self, reason: Rejection) -> None:
+        ((_, waiter),), self.batch = self.batch or [], []
+        waiter.rejected(Rejected([waiter], reason))
+
+    def add_roles(self, count: int) -> list[Answer]:
+        return [self.call("RoleAdd", ma.AuthRoleAddRequest(f"r{n}"), ROOT) for n in range(count)]
+
+
+def make_member() -> Batching:
+    member = secured(Batching)
+    member.batch = []
+    return member
+
+
+def test_each_change_is_proposed_once() -> None:
+    member = make_member()
+    answers = member.add_roles(MANY)
+    assert member.commit_all() == MANY
+    assert all(answer.body for answer in answers)
+    assert len(member.machine.auth.roles) == MANY + 1
+
+
+def test_each_password_is_hashed_once() -> None:
+    member = make_member()
+    member.holds_aside = True
+    answers = [member.call("UserAdd", ma.AuthUserAddRequest(f"u{n}", "p"), ROOT) for n in range(3)]
+    for _ in answers:
+        member.aside.pop(0)()
+        member.commit_all()
+    assert all(answer.body for answer in answers)
+
+
+def test_a_change_outlasts_those_of_other_members() -> None:
+    member = make_member()
+    (answer,) = member.add_roles(1)
+    for n in range(MANY):
+        change(member, AuthOp.ROLE_ADD, ma.AuthRoleAddRequest(f"other{n}"))
+        member.commit()
+    member.commit()
+    assert answer.body
+
+
+def test_a_write_does_not_wait_for_all_changes() -> None:
+    member = make_member()
+    member.add_roles(MANY)
+    put = member.call("Put", m.PutRequest(b"k"), USER)
+    member.commit()
+    member.commit()
+    assert put.body
+
+
+def test_who_loses_the_root_role_while_waiting_is_refused() -> None:
+    member = make_member()
+    change(member, AuthOp.USER_GRANT_ROLE, ma.AuthUserGrantRoleRequest("u", "root"))
+    member.call("UserRevokeRole", ma.AuthUserRevokeRoleRequest("u", "root"), ROOT)
+    refused = member.call("RoleAdd", ma.AuthRoleAddRequest("late"), USER)
+    (after,) = member.add_roles(1)
+    member.commit_all()
+    assert refused.error == PERMISSION_DENIED
+    assert after.body
+    assert "late" not in member.machine.auth.roles
+
+
+def test_a_change_waits_beyond_the_end_of_auth() -> None:
+    member = make_member()
+    member.call("AuthDisable", ma.Nothing(), ROOT)
+    (after,) = member.add_roles(1)
+    member.commit_all()
+    assert after.body
+
+
+def test_a_change_whose_caller_has_gone_is_left_out() -> None:
+    member = make_member()
+    give_up = member.add_roles(3)[1].closed
+    assert give_up is not None
+    give_up()
+    member.commit_all()
+    assert set(member.machine.auth.roles) == {"r", "r0", "r2"}
+
+
+def test_without_a_leader_all_are_refused_at_once() -> None:
+    member = make_member()
+    answers = member.add_roles(3)
+    member.reject(Rejection.NO_LEADER)
+    assert [answer.error for answer in answers] == [NO_LEADER] * 3
+    assert not member.auth_changes
+
+
+def test_a_new_leader_gets_those_that_have_waited() -> None:
+    member = make_member()
+    first, second = member.add_roles(2)
+    member.reject(Rejection.LEADER_CHANGED)
+    member.commit_all()
+    assert first.error == TIMEOUT
+    assert second.body
+
+
+def test_too_many_are_refused() -> None:
+    answers = make_member().add_roles(WAITING_MAX + 1)
+    assert [answer.error for answer in answers[-2:]] == [None, TOO_MANY_REQUESTS]
