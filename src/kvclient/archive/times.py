@@ -8,11 +8,13 @@ from datetime import datetime, timedelta, timezone
 from typing import Final
 
 _TIME: Final = re.compile(
-    r"""(?P<year>\d{4}) (?P<dash>-?) (?P<month>\d\d) (?P=dash) (?P<day>\d\d)
+    r"""(?P<year>\d{4}) (?P<dash>-?)
+    (?: (?P<month>\d\d) (?P=dash) (?P<day>\d\d) | W (?P<week>\d\d) (?P=dash) (?P<weekday>\d) )
     (?: (?:T|\ +) (?P<hour>\d\d) (?!-\d+$)  # 14-03 is more likely 14:03 than an offset
       (?: (?P<colon>:?) (?P<minute>\d\d)
         (?: (?P=colon) (?P<second>\d\d) (?: [.,] (?P<fraction>\d+) )? )? )?\ *
-      (?: (?P<offset>\+0\d|\+1[0-4]|-0\d|-1[0-2]) (?: :? (?P<offset_minutes>[0-5]\d) )?
+      (?: (?P<offset>\+0\d|\+1[0-4]|-0\d|-1[0-2])
+          (?: (?P<mark>:?) (?P<offset_minutes>[0-5]\d) (?: (?P=mark) 00 )? )?
         | (?P<utc> (?:\+0000\ )? UTC | Z ) )? )?""",
     re.ASCII | re.IGNORECASE | re.VERBOSE,
 )
@@ -32,7 +34,14 @@ def read_time(text: str) -> datetime:
     found = _TIME.fullmatch(text.strip())
     if found is None:
         raise ValueError(f"{text!r} is no time")
+    return _moment_of(found)
+
+
+def _moment_of(found: re.Match[str]) -> datetime:
     year, month, day, hour, minute, second = (int(found[name] or 0) for name in _FIELDS)
+    if found["week"]:
+        named = datetime.fromisocalendar(year, int(found["week"]), int(found["weekday"]))
+        year, month, day = named.year, named.month, named.day
     microsecond = int(f"{found['fraction'] or '':0<6.6}")
     zone = timezone.utc if found["utc"] else None
     if hours := found["offset"]:
@@ -50,7 +59,7 @@ def parse_time(text: str) -> int:
     found = _TIME.fullmatch(text.strip())
     if found and found["hour"]:
         with suppress(ValueError, OverflowError):
-            moment = read_time(text).replace(microsecond=0)
+            moment = _moment_of(found).replace(microsecond=0)
             moment = moment if moment.tzinfo else moment.replace(tzinfo=timezone.utc)
             return int(moment.astimezone(timezone.utc).timestamp())
     raise ValueError(

@@ -128,6 +128,13 @@ def test_a_whole_hour_may_have_an_offset_with_a_colon() -> None:
     assert parse_time("2026-12-18 14-05:00") == parse_time("2026-12-18 19:00")
 
 
+@pytest.mark.parametrize(
+    "text", ["2026-W53-5 00:30+01:00", "2026W535T0030+010000", "2027-01-01 00:30:00+01:00:00"]
+)
+def test_week_dates_and_offsets_with_seconds_are_read(text: str) -> None:
+    assert parse_time(text) == parse_time("2026-12-31 23:30")
+
+
 def test_a_shown_time_can_be_typed() -> None:
     assert parse_time(format_time(DAY)) == DAY
 
