@@ -31,6 +31,7 @@ QUICK_MUTANTS = {
     "commit-beyond-match": (3, 10),
     "comparisons-read-locally": (1, 5),
     "duplicates-applied": (1, 30),
+    "expiry-ends-a-later-lease": (27, 150),
     "failed-sync-retried": (15, 60),
     "learner-counted-as-voter": (4, 30),
     "new-voter-dropped-while-it-fetches": (238, 300),

@@ -1,7 +1,8 @@
 """Clients with leases: they grant, keep alive for a while through any member, and then stop.
 
 What they were promised goes to the checker: a lease whose keep-alive was answered lives at least
-its whole time from the moment of asking on.
+its whole time from the moment of asking on. Others grant one ID again and again: no expiry may end
+a later lease than it means.
 """
 
 from __future__ import annotations
@@ -9,13 +10,23 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftkv.lease import limits
-from raftkv.replica.codecs.commands import CommandKind, decode_checkpoint, encode_grant
+from raftkv.replica.codecs.commands import (
+    CommandKind,
+    decode_checkpoint,
+    encode_grant,
+    encode_revoke,
+)
 from raftkv.replica.effects import Effects
 from raftkv.replica.inputs import AskLeases, Propose
 from raftkv.replica.leases import LeaseAnswer, LeaseAsks, LeaseQuestion
+from tests.simulation.clusters.checkers.lease_safety import Grant
 from tests.simulation.clusters.member import SimulatedMember
 from tests.simulation.clusters.watching import Watching
 from tests.simulation.clusters.world import MILLISECOND, SECOND, World
+
+REUSED_IDS_EVERY = 9
+"""In every so many-th seed IDs are granted again: the others stay what they were."""
+_REUSED_IDS = range(1_000_000, 1_000_003)
 
 
 @dataclass
@@ -49,6 +60,22 @@ class LeaseClients:
         self._has_notes = limits.CHECKPOINT_EVERY_MS < 10_000
         for _ in range(count + 6 * self._has_notes):
             self._world.after(self._world.below(SECOND), self._begin)
+        if self._world.seed % REUSED_IDS_EVERY == 0:
+            for lease_id in _REUSED_IDS:
+                self._grant_again(lease_id)
+
+    def _grant_again(self, lease_id: int) -> None:
+        """Ask for an ID whether it is free or not; sometimes with a revocation before."""
+        world = self._world
+        if not self.is_open:
+            return
+        member = self._choose()
+        if member is not None:
+            if world.happens(0.1):
+                member.submit(Propose((encode_revoke(lease_id),), (None,)))
+            call = LeaseCall(lease_id, 1, world.now, is_grant=True)
+            member.submit(Propose((encode_grant(lease_id, call.ttl_s),), (call,)))
+        world.after(world.below(SECOND // 2), self._grant_again, lease_id)
 
     def _choose(self) -> SimulatedMember | None:
         running = [m for m in self._members.values() if m.is_running]
@@ -111,14 +138,14 @@ class LeaseClients:
         for tokens, results in effects.replies:
             for token, result in zip(tokens, results, strict=True):
                 if isinstance(token, LeaseCall) and isinstance(result, tuple):
-                    self._promise(token)
+                    self._promise(token, result[1])
         for token, answer in effects.lease_answers:
             assert isinstance(token, LeaseCall)
             assert isinstance(answer, LeaseAnswer)
             if answer.left_s:
-                self._promise(token)
+                self._promise(token, 1)  # an ID that is kept alive is granted once
 
-    def _promise(self, call: LeaseCall) -> None:
+    def _promise(self, call: LeaseCall, number: int) -> None:
         self.answers_count += 1
         until = call.asked + call.ttl_s * SECOND
-        self._watching.leases.on_promised(call.lease_id, until)
+        self._watching.leases.on_promised(Grant(call.lease_id, number), until)

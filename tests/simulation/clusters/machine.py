@@ -15,9 +15,11 @@ from raftkv.replica.codecs.commands import (
     decode_checkpoint,
     decode_grant,
     decode_lease_expire,
+    decode_revoke,
 )
 from raftkv.values import Index, Term
 from tests.simulation.clusters.checkers.apply_equality import ApplyChecker
+from tests.simulation.clusters.checkers.lease_safety import Grant
 
 _COMMAND = struct.Struct("<BQBQ")
 KEYS_COUNT = 10
@@ -37,12 +39,13 @@ class Registers:
         checker: ApplyChecker,
         values: dict[int, int],
         leases: dict[bytes, bytes],
-        on_lease_ended: Callable[[int], None],
+        on_lease_ended: Callable[[Grant], None],
     ) -> None:
         self._member = member
         self._checker = checker
         self._on_lease_ended = on_lease_ended
         self.values = values
+        """The registers; and under the negated ID of a lease, how often that ID was granted."""
         self.lessor = Lessor.load(leases.items())
         self.chain = 0
         self.chain_origin = 0
@@ -62,17 +65,22 @@ class Registers:
     def _apply_lease(self, term: Term, command: bytes) -> object:
         lessor = self.lessor
         if command[0] == CommandKind.LEASE_GRANT:
+            lease_id, ttl_s = decode_grant(command)
             try:
-                lessor.grant(*decode_grant(command))
+                lessor.grant(lease_id, ttl_s)
             except RequestError as error:
                 return error
+            self.values[-lease_id] = self.values.get(-lease_id, 0) + 1
+            return (0, self.values[-lease_id])
+        if command[0] == CommandKind.LEASE_REVOKE:
+            lessor.expire([decode_revoke(command)], lambda _: None)
         elif command[0] == CommandKind.LEASE_EXPIRE:
             proposed_in, lease_ids = decode_lease_expire(command)
             if not lessor.is_void(proposed_in, term):
                 before = [i for i in lease_ids if i in lessor.leases]
                 lessor.expire(lease_ids, lambda _: None)
                 for lease_id in before:
-                    self._on_lease_ended(lease_id)
+                    self._on_lease_ended(Grant(lease_id, self.values[-lease_id]))
         else:
             proposed_in, left = decode_checkpoint(command)
             if not lessor.is_void(proposed_in, term):

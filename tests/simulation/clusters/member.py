@@ -29,6 +29,7 @@ from raftkv.replica.inputs import (
 from raftkv.replica.members.levels import LEVEL
 from raftkv.replica.step import Replica
 from raftkv.values import Entry, Index, MemberId, Term
+from tests.simulation.clusters.checkers.lease_safety import Grant
 from tests.simulation.clusters.disk import BackendState, Disk
 from tests.simulation.clusters.machine import Registers
 from tests.simulation.clusters.network import Network
@@ -246,8 +247,8 @@ class SimulatedMember:
         if life == self.life:
             self.submit(Propose((command,), (None,)))
 
-    def _lease_ended(self, lease_id: int) -> None:
-        self.watching.leases.on_ended(lease_id, self.world.now)
+    def _lease_ended(self, grant: Grant) -> None:
+        self.watching.leases.on_ended(grant, self.world.now)
 
     def _written_index(self) -> int:
         log = self.disk.log

@@ -25,6 +25,7 @@ from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
 from raftkv.replica import step
 from raftkv.replica.applying import Applier
 from raftkv.replica.effects import Effects
+from raftkv.replica.leases import _Grants
 from raftkv.replica.state.sessions import Sessions
 from raftkv.values import Entry, EntryKind, HardState, Index, MemberId, Term
 
@@ -194,6 +195,7 @@ _REPLACEMENTS: dict[str, list[Replacement]] = {
     "lease-revoked-by-a-deposed-leader": [(Lessor, "is_void", _never)],
     "new-leader-gives-leases-no-time": [(LeaseClock, "start", _start_without_time)],
     "checkpoint-under-way-ignored": [(LeaseClock, "is_noted", _ignore_what_is_under_way)],
+    "expiry-ends-a-later-lease": [(_Grants, "has_successor", _never)],
     "read-before-own-commit": [(Leader, "has_committed_in_term", property(_always))],  # type: ignore[list-item]
     "new-voter-dropped-while-it-fetches": [
         (Progress, "has_answered", property(_never, _forget_answer))

@@ -2,32 +2,41 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from tests.simulation.clusters.world import SECOND, Violation
+
+
+class Grant(NamedTuple):
+    """One lease among those that have had an ID."""
+
+    lease_id: int
+    number: int
 
 
 class LeaseChecker:
     """Promises, and the first moment at which any member applied a lease's end."""
 
     def __init__(self) -> None:
-        self._promised: dict[int, int] = {}
-        self._ended: dict[int, int] = {}
+        self._promised: dict[Grant, int] = {}
+        self._ended: dict[Grant, int] = {}
 
-    def on_promised(self, lease_id: int, until: int) -> None:
+    def on_promised(self, grant: Grant, until: int) -> None:
         """A grant or keep-alive was answered; times are virtual microseconds."""
-        self._promised[lease_id] = max(until, self._promised.get(lease_id, 0))
-        self._check(lease_id)
+        self._promised[grant] = max(until, self._promised.get(grant, 0))
+        self._check(grant)
 
-    def on_ended(self, lease_id: int, now: int) -> None:
+    def on_ended(self, grant: Grant, now: int) -> None:
         """A member applied the end of a lease."""
-        if lease_id not in self._ended:
-            self._ended[lease_id] = now
-            self._check(lease_id)
+        if grant not in self._ended:
+            self._ended[grant] = now
+            self._check(grant)
 
-    def _check(self, lease_id: int) -> None:
-        ended, until = self._ended.get(lease_id), self._promised.get(lease_id, 0)
+    def _check(self, grant: Grant) -> None:
+        ended, until = self._ended.get(grant), self._promised.get(grant, 0)
         if ended is not None and ended < until:
             raise Violation(
-                f"lease safety: lease {lease_id} ended {(until - ended) / SECOND:.3f} s before "
+                f"lease safety: {grant} ended {(until - ended) / SECOND:.3f} s before "
                 "the time that its holder was promised"
             )
 
