@@ -118,6 +118,22 @@ def test_an_engine_that_does_not_start_says_why(monkeypatch, properties, text):
     assert Service("raftkvd").read_start_progress() == text
 
 
+@pytest.mark.parametrize(
+    ("log", "words"),
+    [
+        ("", "see journalctl -u etcd-member"),
+        ("starting\n7\n", "7"),
+        ('{"level":"fatal","caller":"a.go:7","msg":"invalid downgrade"}', "invalid downgrade"),
+        ('{"msg":"failed","error":"port in use"}', "failed: port in use"),
+        ("panic: old\npanic: new\n\ngoroutine 9:\nrun()\n\tschedule.go:70 +0x165\n", "panic: new"),
+        ("run()\n\tschedule.go:70 +0x165\n", "see journalctl -u etcd-member"),
+    ],
+)
+def test_the_reason_is_found_in_the_log_of_etcd(monkeypatch, log, words):
+    monkeypatch.setattr(host, "run_program", lambda _: log)
+    assert Service("etcd-member").read_last_words() == words
+
+
 def test_the_status_of_its_unit_has_the_reason():
     silent = member(0, is_reachable=False)
     engine = EngineFacts(is_running=True, data=DataState.OURS, start_progress="no port")

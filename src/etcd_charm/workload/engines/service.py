@@ -6,7 +6,9 @@ that it starts may itself set the next one.
 """
 
 import contextlib
+import json
 import os
+import re
 import time
 import uuid
 from collections.abc import Callable, Mapping
@@ -22,6 +24,8 @@ LOAD_WAIT_S = 900.0
 POLL_S = 0.2
 LAST_WORDS_CHARS = 200
 """A status has one line."""
+LAST_LINES = 100
+"""Enough for the stack that Go prints after the reason of a panic."""
 WAKE_TRIES = 60
 WAKE_RETRY_S = 10
 BEHIND_ANOTHER_S = 30
@@ -32,6 +36,8 @@ ASK_S = 20
 """Between two looks at the options. A look takes the agent a tenth of a second."""
 WAKE_EVENT = "cluster_wake"
 """Name of the charm's own event that a timer dispatches."""
+_GO_FRAME = re.compile(r"\.go:\d+( \+0x[0-9a-f]+)?$")
+_GO_ENDS = ("panic: ", "fatal error: ")
 
 
 class Service:
@@ -73,13 +79,13 @@ class Service:
         return ""
 
     def read_last_words(self) -> str:
-        """Return the last line that the engine itself has logged."""
-        last = ["--lines=1", "--output=cat", "--no-pager", f"_SYSTEMD_UNIT={self.name}.service"]
+        """Return the last reason that the engine itself has logged."""
+        last = [f"--lines={LAST_LINES}", "--output=cat", f"_SYSTEMD_UNIT={self.name}.service"]
         try:
-            text = host.run_program(["journalctl", "--quiet", *last]).strip()
+            text = host.run_program(["journalctl", "--quiet", "--no-pager", *last])
         except host.ProgramFailed:
             text = ""
-        return text[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
+        return _find_reason(text)[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
 
     def _read_state(self) -> str:
         try:
@@ -138,6 +144,17 @@ class Service:
         finally:  # a disk that has filled up meanwhile must not leave the member stopped
             is_ready = self.start()
         return is_ready
+
+
+def _find_reason(log: str) -> str:
+    """Return what the last line says. etcd logs JSON, and Go ends a panic with its stack."""
+    *before, last = log.strip().splitlines() or [""]
+    if _GO_FRAME.search(last):
+        return next((line for line in reversed(before) if line.startswith(_GO_ENDS)), "")
+    with contextlib.suppress(ValueError, KeyError, TypeError):
+        entry = json.loads(last)
+        return f"{entry['msg']}: {entry['error']}" if "error" in entry else str(entry["msg"])
+    return last
 
 
 def keep_files(
