@@ -1,5 +1,6 @@
 """The engine `etcd`: what may be attached, what is refused, and what is said then."""
 
+import http.client
 import io
 import os
 import platform
@@ -25,6 +26,7 @@ from etcd_charm.workload.engines.etcd import (
 from etcd_charm.workload.engines.interface import REVISION_MARGIN, RestoreOrder, Supplies
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_workload_files import NOW, ROOT, authorities, make_wanted, paths
@@ -87,6 +89,69 @@ def test_programs_that_are_not_etcd_are_refused(paths, tmp_path):
         shutil.copyfile(shutil.which("true") or "", files[name])
     with pytest.raises(NeedsOperator, match="version"):
         EtcdEngine(paths).install(Supplies("etcd", files))
+
+
+class Releases:
+    """Attaches programs that say a version, beside a member that says the cluster's."""
+
+    def __init__(self, paths, folder):
+        self.engine, self.folder, self.cluster = EtcdEngine(paths), folder, ""
+
+    def attach(self, version):
+        files = {name: self.folder / f"{name}-{version}" for name in ("etcd", "etcdctl")}
+        for file in files.values():
+            file.write_bytes(
+                Path(shutil.which("true") or "").read_bytes() + f" {version}".encode()
+            )
+        return self.engine.install(Supplies("store", files))
+
+    def run(self, words, **_):
+        if words[0] == "sync":
+            return ""
+        version = Path(words[0]).read_bytes().rpartition(b" ")[2].decode()
+        return f"etcd Version: {version}\netcdctl version: {version}\n"
+
+    def answer(self):
+        if not self.cluster:
+            raise ConnectionRefusedError
+        return io.BytesIO(f'{{"etcdcluster": "{self.cluster}"}}'.encode())
+
+
+@pytest.fixture
+def releases(paths, tmp_path, monkeypatch):
+    made = Releases(paths, tmp_path)
+    monkeypatch.setattr(host, "run_program", made.run)
+    monkeypatch.setattr(http.client.HTTPConnection, "request", lambda *_: None)
+    monkeypatch.setattr(http.client.HTTPConnection, "getresponse", lambda _: made.answer())
+    MemoryFile(paths.memory).change(serving_url="http://127.0.0.1:2379")
+    made.attach("3.5.1")
+    made.cluster = "3.5.0"
+    return made
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.7.4", "4.5.0"])
+def test_an_etcd_that_the_cluster_cannot_go_to_takes_no_member_s_place(releases, version):
+    before = releases.engine.identify()
+    for releases.cluster in ("3.5.0", ""):  # also while the member restarts
+        with pytest.raises(NeedsOperator, match=r"only to 3\.5 or 3\.6: run juju attach-resource"):
+            releases.attach(version)
+        assert releases.engine.identify() == before
+    assert releases.attach("3.5.0") == "3.5.0"
+
+
+@pytest.mark.parametrize("said", ["3.5.0", "3.0.0", "not_decided", ""])
+def test_the_next_etcd_is_taken_back_until_the_cluster_has_its_version(releases, said):
+    assert releases.attach("3.6.2") == "3.6.2"
+    releases.cluster = said
+    assert releases.attach("3.5.1") == "3.5.1"
+
+
+def test_a_refused_etcd_follows_once_the_cluster_has_the_version_before_it(releases):
+    releases.attach("3.6.2")
+    with pytest.raises(NeedsOperator):
+        releases.attach("3.7.4")
+    releases.cluster = "3.6.0"
+    assert releases.attach("3.7.4") == "3.7.4"
 
 
 def test_its_configuration_switches_off_what_cannot_work(paths, authorities):

@@ -8,6 +8,7 @@ masked before the package is installed, and the member runs under a name of ours
 
 import contextlib
 import hashlib
+import http.client
 import json
 import platform
 import re
@@ -21,12 +22,15 @@ from typing import Final
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.settings import Settings
+from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.backups.snapshots import read_revision
+from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.engines import etcd_log
 from etcd_charm.workload.engines.install import is_complete, mark_complete
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
 
 PROGRAMS: Final = ("etcd", "etcdctl", "etcdutl")
@@ -38,7 +42,10 @@ LEAST_VERSION: Final = (3, 4)
 UTILITY_VERSION: Final = (3, 6)
 """From here on etcdctl restores no snapshots."""
 KEPT_VERSIONS: Final = 2
+CLUSTER_VERSION_FILE: Final = "cluster-version"
+"""Is there while an etcd is refused for its version."""
 RESTORE_TIMEOUT_S: Final = 1800.0
+VERSION_TIMEOUT_S: Final = 5.0
 _MACHINES: Final = {"x86_64": 62, "aarch64": 183, "ppc64le": 21, "s390x": 22, "riscv64": 243}
 """ELF's `e_machine` by the kernel's name of the machine."""
 _BIG_ENDIAN: Final = ("s390x",)
@@ -92,8 +99,50 @@ class EtcdEngine(Engine):
             target = self._install_attached(attached, supplies.application)
         else:
             target = self._install_packages(supplies.application)
+        version = str(json.loads((target / "complete").read_text())["version"])
+        if self.mark.is_file() and self._current.resolve() != target.resolve():
+            self._demand_step(version, supplies.application)
         self._switch(target)
-        return str(json.loads((target / "complete").read_text())["version"])
+        return version
+
+    def _demand_step(self, version: str, application: str) -> None:
+        """Refuse what etcd does not allow: another minor version than the cluster's, or the next.
+
+        An older etcd does not start on the data, and one that skips a version makes the other members
+        panic. The cluster's version stays the former one until all members have the next, so a rollout
+        can be taken back. What the member said last holds while it restarts. Its present minor version
+        is always allowed.
+
+        Raises:
+            NeedsOperator: names the versions that will do.
+        """
+        if parse_version(version) == self._read_version():
+            return
+        note = self._paths.etcd_versions / CLUSTER_VERSION_FILE
+        if said := self._ask_cluster_version():
+            host.write_file(note, said, mode=0o644)
+        if not note.is_file():
+            return
+        major, minor = parse_version(note.read_text())
+        if parse_version(version) not in ((major, minor), (major, minor + 1)):
+            raise NeedsOperator(
+                f"the cluster has version {major}.{minor} and cannot go to etcd {version}, only to "
+                f"{major}.{minor} or {major}.{minor + 1}: {_say_attach(application, 'etcd')}"
+            )
+
+    def _ask_cluster_version(self) -> str:
+        """Return the version that the members have agreed on; empty if this one does not tell."""
+        url = MemoryFile(self._paths.memory).load().serving_url
+        if not url:
+            return ""
+        try:
+            connection = connect(url, Admin(self._paths).tls, VERSION_TIMEOUT_S)
+            with contextlib.closing(connection):
+                connection.request("GET", "/version")
+                said = str(json.loads(connection.getresponse().read())["etcdcluster"])
+        except (OSError, http.client.HTTPException, ValueError, KeyError):
+            return ""
+        return said if parse_version(said) >= LEAST_VERSION else ""  # 3.0 until they have agreed
 
     def identify(self) -> str:
         target = self._current.resolve()
@@ -176,6 +225,7 @@ class EtcdEngine(Engine):
             fresh.symlink_to(target.name)
             fresh.replace(self._current)
             (target / "complete").touch()
+        (versions / CLUSTER_VERSION_FILE).unlink(missing_ok=True)
         for name in PROGRAMS[1:]:
             link = self._paths.commands / name
             if not link.is_symlink() and not link.exists() and (target / "bin" / name).exists():
