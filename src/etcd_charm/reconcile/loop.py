@@ -128,6 +128,8 @@ class Reconciler:
         and says how the cluster is.
         """
         self._workload.schedule_wake(self.unit, MACHINE_S, reason)
+        with contextlib.suppress(OSError):
+            self._workload.save_flaw(reason)
         with contextlib.suppress(Retry, OSError):
             juju = self.read_juju()
             if juju.restore is not None and not self.withdraw_restore(reason) and juju.is_leader:
@@ -225,7 +227,10 @@ class Reconciler:
             self._workload.schedule_wake(juju.unit, waiting.after_s, waiting.reason)
         elif facts.archive_note:
             self._workload.schedule_wake(juju.unit, ARCHIVER_S, facts.archive_note)
-        return self._report_on(facts, plan)
+        report, flaw = self._report_on(facts, plan), self._workload.load_flaw()
+        if flaw and report.level is status.Level.ACTIVE:  # only a reconciliation finds it gone
+            return status.Report(status.Level.BLOCKED, flaw)
+        return report
 
     def _report_neighbour(self, neighbour: str) -> status.Report:
         """Say it for the application too: a leader that cannot work holds the others up."""
@@ -284,6 +289,7 @@ class Reconciler:
         if prepared is not None:
             problem = self._tell_agents(juju)
             flaw = flaw or prepared.flaw or problem
+        self._workload.save_flaw(flaw)
         if flaw and report.level is status.Level.ACTIVE:
             self._workload.schedule_wake(juju.unit, MACHINE_S, flaw)
             return status.Report(status.Level.BLOCKED, flaw)

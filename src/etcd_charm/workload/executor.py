@@ -76,7 +76,7 @@ from etcd_charm.workload.engines.interface import (
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine import charm_metrics, debug_bundle, host, listeners, occupancy
-from etcd_charm.workload.machine.memory import FirstStart, Memory, MemoryFile
+from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
@@ -272,7 +272,7 @@ class LocalWorkload(Workload):
             has_former_copy=bool(memory.former_home),
             disk=replace(
                 self._data.read_disk(storage),
-                sync_p99_ms=self._measure_syncs(memory) if is_running else 0,
+                sync_p99_ms=sync_times.measure(self._memory, self._admin.tls) if is_running else 0,
             ),
             expires_in_days=self._keys.read_days_left(dt.datetime.now(dt.timezone.utc)),
             has_related_certificate=bool(self._keys.read_related_authority()),
@@ -291,18 +291,6 @@ class LocalWorkload(Workload):
             position=LogPosition(memory.log_term, memory.log_index),
             stopped_for=memory.stopped_for,
         )
-
-    def _measure_syncs(self, memory: Memory) -> int:
-        """Return how long the engine's syncs take, in milliseconds; 0 while that is unknown."""
-        if not memory.serving_url:
-            return 0
-        buckets = sync_times.read_buckets(memory.serving_url, self._admin.tls)
-        p99_ms = sync_times.find_p99_ms(sync_times.since(memory.sync_counts, buckets))
-        counts, now_s = tuple(count for _, count in buckets), int(time.time())
-        if p99_ms is None:
-            return memory.sync_p99_ms if now_s - memory.sync_measured_s < sync_times.HOLDS_S else 0
-        self._memory.note(sync_counts=counts, sync_p99_ms=p99_ms, sync_measured_s=now_s)
-        return p99_ms
 
     def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
         wanted, doors = self._wanted, self._memory.load().doors
@@ -560,6 +548,13 @@ class LocalWorkload(Workload):
 
     def save_issued(self, issued: str) -> None:
         self._memory.change(issued=issued)
+
+    def load_flaw(self) -> str:
+        return self._memory.load().flaw
+
+    def save_flaw(self, flaw: str) -> None:
+        if flaw != self.load_flaw():
+            self._memory.note(flaw=flaw)
 
     def pause(self, *, paused: bool) -> None:
         self._memory.change(paused=paused)

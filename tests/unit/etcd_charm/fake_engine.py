@@ -170,6 +170,7 @@ class FakeEngine:
         self.has_swapped = False
         self.engine = ""
         self.lacks = ""
+        self.flaw = ""
         self.is_paused = False
         self.issued = ""
         self.rebuild_id = ""
@@ -440,6 +441,12 @@ class FakeEngine:
 
     def save_issued(self, issued: str) -> None:
         self.issued = issued
+
+    def load_flaw(self) -> str:
+        return self.flaw
+
+    def save_flaw(self, flaw: str) -> None:
+        self.flaw = flaw
 
     def pause(self, *, paused: bool) -> None:
         self.is_paused = paused

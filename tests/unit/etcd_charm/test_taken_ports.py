@@ -141,3 +141,16 @@ def test_the_status_of_its_unit_has_the_reason():
     assert describe(known, decide(known)).message.startswith(
         "no port; cluster is degraded: 2 of 3"
     )
+
+
+def test_an_action_does_not_hide_what_blocks_the_unit(bench):
+    b = bench()
+    state = b.found()
+    b.engine.lacks = "the resource etcd is damaged"
+    for event in (b.context.on.config_changed(), b.context.on.action("members")):
+        state = b.run(event, state)
+        assert state.unit_status == testing.BlockedStatus(b.engine.lacks)
+    b.engine.lacks = ""
+    for event in (b.context.on.config_changed(), b.context.on.action("members")):
+        state = b.run(event, state)
+        assert isinstance(state.unit_status, testing.ActiveStatus)

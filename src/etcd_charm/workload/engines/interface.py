@@ -517,6 +517,12 @@ class Workload(OptionsHere, Protocol):
     def save_issued(self, issued: str) -> None:
         """Remember client certificates that Juju forgets if their action is cut short."""
 
+    def load_flaw(self) -> str:
+        """Return what `save_flaw` was given last; empty for nothing."""
+
+    def save_flaw(self, flaw: str) -> None:
+        """Remember what blocks this unit, and shows only when it reconciles."""
+
     def pause(self, *, paused: bool) -> None:
         """Remember whether an operator wants the engine stopped."""
 

@@ -90,6 +90,8 @@ class Memory:
     """An operator wants this unit's certificates issued again."""
     issued: str = ""
     """Client certificates that were last issued here, as a databag holds them."""
+    flaw: str = ""
+    """What the last reconciliation could not do on this machine without the operator."""
     paused: bool = False
     force_alone: bool = False
     """The next start makes this member the only one of its cluster."""
