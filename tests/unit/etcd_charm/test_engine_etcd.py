@@ -168,6 +168,10 @@ def test_its_configuration_switches_off_what_cannot_work(paths, authorities):
     assert "/bin/etcd --config-file" in files.unit_file
 
 
+def test_a_member_of_3_4_with_a_shorter_timeout_cannot_depose_the_leader(paths):
+    assert EtcdEngine(paths).list_options(Settings())["pre-vote"] is True
+
+
 @pytest.mark.parametrize(
     ("settings", "serves_v2"),
     [

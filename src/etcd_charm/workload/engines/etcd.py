@@ -242,8 +242,13 @@ class EtcdEngine(Engine):
         Its JSON gateway dials the member's own listener with the server's certificate, which a
         listener that trusts the client authority only must refuse: so it is off. Its v2 knows
         nothing of v3's users: with auth it is off too, unless an operator asks for it.
+
+        Before 3.5 pre-vote is off by default. A member that restarts with a shorter election timeout
+        than the others' heartbeat then raises the term faster than they can elect anybody.
         """
         options: dict[str, object] = {"logger": "zap", "enable-grpc-gateway": False}
+        if self._read_version() < (3, 5):
+            options["pre-vote"] = True
         if self._read_version() < (3, 6):
             options["enable-v2"] = not settings.has_auth or settings.enable_v2
         return options
