@@ -2,6 +2,7 @@
 
 import pwd
 import socket
+import time
 
 import pytest
 from ops import testing
@@ -132,6 +133,14 @@ def test_an_engine_that_does_not_start_says_why(monkeypatch, properties, text):
 def test_the_reason_is_found_in_the_log_of_etcd(monkeypatch, log, words):
     monkeypatch.setattr(host, "run_program", lambda _: log)
     assert Service("etcd-member").read_last_words() == words
+
+
+@pytest.mark.parametrize(("job", "is_ready"), [("", False), ("7", True)])
+def test_no_hook_waits_for_an_engine_that_has_ended(monkeypatch, job, is_ready):
+    answers = iter([f"ActiveState=inactive\nJob={job}"] * 2 + ["ActiveState=active"])
+    monkeypatch.setattr(host, "run_program", lambda _: next(answers))
+    monkeypatch.setattr(time, "sleep", lambda _: None)
+    assert Service("etcd-member").wait_ready(float("inf")) is is_ready
 
 
 def test_the_status_of_its_unit_has_the_reason():

@@ -102,15 +102,26 @@ class Service:
         return self.wait_ready(START_WAIT_S)
 
     def wait_ready(self, wait_s: float) -> bool:
-        """Wait for the engine to be ready, or to have failed."""
+        """Wait for the engine to be ready, or to have ended.
+
+        A removed etcd ends well, which sets a timer. A hook that outlasted it would be followed by the
+        timer's, again and again, and never by those that tell this unit of its peers.
+        """
         deadline_s = time.monotonic() + wait_s
         while time.monotonic() < deadline_s:
             state = self._read_state()
             if state == "active":
                 return True
-            if state == "failed":
+            if state == "failed" or (state == "inactive" and self._has_ended()):
                 return False
             time.sleep(POLL_S)
+        return False
+
+    def _has_ended(self) -> bool:
+        """Whether the engine does not run, and no start is queued."""
+        with contextlib.suppress(host.ProgramFailed):
+            found = host.read_properties(self.name, "ActiveState", "Job")
+            return found.get("ActiveState") == "inactive" and found.get("Job") == ""
         return False
 
     def wait_loaded(self) -> bool:
