@@ -283,6 +283,8 @@ class EngineFacts:
     """Where the running engine listens: the options may have changed since it was started."""
     has_former_copy: bool = False
     """The data was moved to other storage, and the copy from before is still there."""
+    is_homeless: bool = False
+    """This machine has taken up no data yet: what there is came with its storage."""
     disk: Disk = Disk()
     expires_in_days: int | None = None
     """When the first certificate that this unit shows ends."""

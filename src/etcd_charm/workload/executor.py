@@ -270,6 +270,7 @@ class LocalWorkload(Workload):
             is_paused=memory.paused,
             client_url=memory.serving_url,
             has_former_copy=bool(memory.former_home),
+            is_homeless=not memory.home,
             disk=replace(
                 self._data.read_disk(storage),
                 sync_p99_ms=sync_times.measure(self._memory, self._admin.tls) if is_running else 0,

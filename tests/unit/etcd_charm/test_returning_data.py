@@ -32,6 +32,7 @@ def returned(paths, tmp_path):
 def test_a_member_starts_on_storage_that_came_with_its_data(paths, returned, machine):
     machine.workload._storage = returned
     machine.workload.execute(StartMember(), None)
+    assert MemoryFile(paths.memory).load().home, "its next start waits for nobody"
     assert paths.data.resolve() == returned / "data"
     data = DataDirectory(paths, MemoryFile(paths.memory))
     assert data.read_state("token", returned) is DataState.OURS
@@ -64,6 +65,27 @@ def test_units_that_are_all_new_say_what_to_do():
     assert "bootstrap-again" in decide(all_new(shown=True)).blocked
     assert decide(all_new(shown=False)).waiting, "one may have the data"
     assert decide(all_new(shown=True, with_member=True)).waiting
+
+
+@pytest.mark.parametrize(
+    ("number", "shown", "is_homeless", "starts"),
+    [
+        (7, False, True, False),
+        (7, True, True, True),
+        (7, False, False, True),
+        (0, False, True, True),
+    ],
+)
+def test_data_of_another_unit_starts_only_once_the_older_units_are_heard(
+    number, shown, is_homeless, starts
+):
+    """Two members that a rebuild has given up would elect a leader of their own."""
+    known, unit = all_new(shown=shown), UnitName(f"etcd/{number}")
+    engine = EngineFacts(data=DataState.OURS, is_homeless=is_homeless)
+    units = frozenset({unit, *(peer.unit for peer in known.peers)})
+    plan = decide(dataclasses.replace(known, unit=unit, engine=engine, units_known=units))
+    assert plan.steps == ((StartMember(),) if starts else ())
+    assert starts or "waiting for etcd/1, etcd/2 to say" in plan.waiting.reason
 
 
 def test_a_unit_that_leaves_may_have_the_only_copy_of_the_data():

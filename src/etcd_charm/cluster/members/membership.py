@@ -11,6 +11,7 @@ from etcd_charm.cluster.facts import (
     MemberView,
     UnitName,
     name_member,
+    number_of,
 )
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.rebuild import describe_hold
@@ -212,10 +213,23 @@ def _decide_stopped(facts: Facts) -> Plan:
     view = facts.view
     if view is not None and view.has_quorum and facts.member is None:
         return _decide_removed()
-    if reason := describe_hold(facts):
+    if reason := describe_hold(facts) or _describe_unheard(facts):
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     waiting = Waiting("starting", WokenBy.TIMER, PROMOTE_SOON_S)
     return Plan(steps=(StartMember(),), waiting=waiting)
+
+
+def _describe_unheard(facts: Facts) -> str:
+    """Return whom a new unit has to hear before it starts data that came with its storage.
+
+    The cluster may have gone on without this member, and several such members may be a majority of their
+    former list. Units that came later run no cluster, so nobody waits for their machines.
+    """
+    if not facts.engine.is_homeless:
+        return ""
+    silent: list[UnitName] = sorted(facts.silent_units, key=number_of)
+    who = ", ".join(unit for unit in silent if number_of(unit) < number_of(facts.unit))
+    return f"waiting for {who} to say whether the cluster went on without this data" if who else ""
 
 
 def _decide_removed() -> Plan:
