@@ -12,8 +12,10 @@ unchanged; a call that finds such a key writes it before it wins.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from typing import Final
 
 from etcdwire import messages as m
@@ -83,23 +85,16 @@ class _Step:
         self._outer.fail(error)
 
 
-def _first(host: Host, prefix: bytes, before: int = 0, revision: int = 0) -> m.KeyValue | None:
+def _first(host: Host, prefix: bytes, before: int = 0) -> m.KeyValue | None:
     """The oldest key below a prefix; with ``before`` the youngest older than that revision.
 
     Raises:
-        RequestError: the ``revision`` at which to look is compacted.
+        RequestError: nothing may be read now.
     """
-    request = m.RangeRequest(
-        prefix,
-        prefix_end(prefix),
-        limit=1,
-        revision=revision,
-        sort_order=m.SortOrder.DESCEND if before else m.SortOrder.ASCEND,
-        sort_target=m.SortTarget.CREATE,
-        max_create_revision=before - 1 if before else 0,
-    )
-    found = decode(m.RangeResponse, answer_range(host.machine.kv, request)).kvs
-    return found[0] if found else None
+    kv = host.machine.kv
+    queue = host.range_cache.list_by_age(kv, prefix, prefix_end(prefix))
+    at = bisect_left(queue, before, key=itemgetter(1)) - 1 if before else 0
+    return decode(m.KeyValue, kv.row(queue[at][0])) if 0 <= at < len(queue) else None
 
 
 class _Candidacy:
@@ -146,11 +141,11 @@ class _Candidacy:
         self.key = self._prefix + b"%x" % (self.lease & (1 << 64) - 1)
         put = m.RequestOp(request_put=m.PutRequest(self.key, self._value or b"", self.lease))
         get = m.RequestOp(request_range=m.RangeRequest(self.key))
-        owner = m.RequestOp(
-            request_range=m.RangeRequest(self._prefix, prefix_end(self._prefix), limit=1)
-        )
+        queue = m.RequestOp(request_range=m.RangeRequest(self._prefix, prefix_end(self._prefix)))
+        # A branch that is never taken: it needs the right to read all places, and reads none.
+        right = m.RequestOp(request_txn=m.TxnRequest(failure=[queue]))
         guard = m.Compare(target=m.CompareTarget.CREATE, key=self.key, create_revision=0)
-        txn = m.TxnRequest([guard], [put, owner], [get, owner])
+        txn = m.TxnRequest([guard], [put, right], [get])
         v3_kv.txn(self._host, _Step(self._call, self._entered), encode(txn))
 
     def _entered(self, body: bytes) -> None:
@@ -199,8 +194,12 @@ class _Candidacy:
 
     def _has_waited(self) -> bool:
         """Whether another was in front when the key was made, or that is not known any more."""
+        prefix, made = self._prefix, self.revision
+        request = m.RangeRequest(
+            prefix, prefix_end(prefix), 1, made, max_create_revision=made - 1, keys_only=True
+        )
         try:
-            return _first(self._host, self._prefix, self.revision, self.revision) is not None
+            return bool(decode(m.RangeResponse, answer_range(self._host.machine.kv, request)).kvs)
         except RequestError:
             return True
 

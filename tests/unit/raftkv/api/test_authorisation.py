@@ -40,6 +40,7 @@ GRANTS: dict[str, list[tuple[int, bytes, bytes]]] = {
     "one-key": [(2, b"k", b"")],
     "read-one-key": [(0, b"k", b"")],
     "write-one-key": [(1, b"k", b"")],
+    "one-place": [(2, b"k/1", b"")],
     "range": [(2, b"k", b"m")],
     "from-key": [(2, b"k", b"\0")],
     "read-range": [(0, b"k", b"m")],

@@ -10,7 +10,12 @@ from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
 from raftkv.api.host import Waiter
 from raftkv.api.v3.lock import PROMPT_MS, Observation
+from raftkv.replica.codecs.commands import encode_grant
 from raftkv.replica.effects import Rejected, Rejection
+from raftkv.replica.state.machine import Machine
+from raftkv.store.interfaces import NoRows
+from raftkv.store.mvcc import KeyValueStore, Origin
+from raftkv.store.v2.tree import TreeV2
 from tests.kit.one_member import Answer, OneMember, Stream
 
 
@@ -263,3 +268,64 @@ def test_observers_see_every_leader_and_value() -> None:
     assert [kv.value for kv in seen if kv is not None] == [b"a", b"c", b"b"]
     observation.close()
     assert not member.machine.hub.watchers_count
+
+
+class CountingStore(KeyValueStore):
+    """Counts the keys that are looked through."""
+
+    looked_count = 0
+
+    def origins(self, key: bytes, range_end: bytes) -> list[Origin]:
+        self.looked_count += self.keys_at_most(key, range_end)
+        return super().origins(key, range_end)
+
+    def row_ids(self, key: bytes, range_end: bytes, revision: int) -> list[int]:
+        self.looked_count += self.keys_at_most(key, range_end)
+        return super().row_ids(key, range_end, revision)
+
+
+class Batching(OneMember):
+    """Applies all that was proposed before it answers any, as one step of a member does."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.store = CountingStore(NoRows())
+        self.machine = Machine(self.store, TreeV2())
+        self.proposed: list[tuple[bytes, Waiter]] = []
+
+    def propose(self, command: bytes, waiter: Waiter) -> None:
+        self.proposed.append((command, waiter))
+
+    def count_looked(self) -> int:
+        """Come to rest; how many keys were looked through since the last time."""
+        while self.proposed:
+            batch, self.proposed = self.proposed, []
+            for waiter, result in [(waiter, self.apply(command)) for command, waiter in batch]:
+                waiter.applied(result)
+            self.deliver()
+        count, self.store.looked_count = self.store.looked_count, 0
+        return count
+
+
+def test_a_crowd_shares_each_look_at_its_queue() -> None:
+    """Else its cost grows with the square: two thousand held a member up until another one led."""
+    member, count = Batching(), 128
+    for lease in range(1, count + 1):
+        member.apply(encode_grant(lease, 100))
+    calls = [
+        member.call("Campaign", ml.CampaignRequest(b"e%d" % (lease % 2), lease, b"v"))
+        for lease in range(1, count + 1)
+    ]
+    assert member.count_looked() <= 2 * count
+    streams = [Stream() for _ in calls]
+    for number, stream in enumerate(streams):
+        observation = Observation(member, stream, Caller())  # type: ignore[arg-type]
+        observation.receive(encode(ml.LeaderRequest(b"e%d" % (number % 2))))
+    member.call("LeaseRevoke", m.LeaseRevokeRequest(1))
+    assert member.count_looked() <= 2 * count
+    assert [len(stream.sent) for stream in streams] == [1, 2] * (count // 2)
+    for call in calls[3:]:
+        assert call.closed is not None
+        call.closed()
+    assert member.count_looked() <= 10 * count
+    assert member.store.live_count == 2

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import random
 
-from etcdwire.messages import RangeRequest
+from etcdwire.messages import KeyValue, RangeRequest, RangeResponse, SortTarget
+from etcdwire.protobuf import decode
 from raftkv.store.interfaces import NoRows
 from raftkv.store.limits import CACHE_BYTES_MAX
 from raftkv.store.mvcc import KeyValueStore
@@ -103,3 +104,30 @@ def test_memory_is_bounded() -> None:
     assert cache._size_bytes >= sum(len(body) for _, body in cache._bodies.values())
     assert ask(cache, store, RangeRequest(b"a/89", b"a0"))[1]
     assert not ask(cache, store, RangeRequest(b"a/00", b"a0"))[1]
+
+
+def test_lists_by_age_are_those_of_now() -> None:
+    chance, cache = random.Random(5), RangeCache()
+    stores = KeyValueStore(NoRows()), KeyValueStore(NoRows())
+    for _ in range(300):
+        for store in stores:  # their revisions stay close
+            store.begin()
+            store.delete_range(b"a/%d" % chance.randrange(9), b"")
+            store.put(b"%c/%d" % (chance.choice(b"ab"), chance.randrange(9)), b"", 0)
+            store.commit()
+        for store in chance.choices(stores, k=3):
+            request = RangeRequest(
+                chance.choice([b"a", b"b"]), b"c", sort_target=SortTarget.CREATE
+            )
+            found = cache.list_by_age(store, request.key, request.range_end)
+            rows = [decode(KeyValue, store.row(row_id)) for row_id, _, _ in found]
+            assert rows == decode(RangeResponse, answer_range(store, request)).kvs
+
+
+def test_lists_by_age_take_bounded_memory() -> None:
+    store, cache = KeyValueStore(NoRows()), RangeCache()
+    first = cache.list_by_age(store, b"a", b"b")
+    assert cache.list_by_age(store, b"a", b"b") is first
+    for number in range(3):
+        cache.list_by_age(store, b"a", b"b%d" % number + bytes(CACHE_BYTES_MAX // 2))
+    assert cache.list_by_age(store, b"a", b"b") is not first
