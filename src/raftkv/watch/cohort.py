@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from etcdwire.changes.rows import key_of
-from raftkv.store.mvcc import Change, KeyValueStore, main_revision
+from collections.abc import Iterator
+from itertools import islice
+
+from etcdwire.changes.rows import Row, key_of
+from raftkv.store.mvcc import ROW_END, Change, KeyValueStore, bounds_of, main_revision
 from raftkv.store.txn import in_range
 from raftkv.watch import limits
 from raftkv.watch.hub import Interest, Watcher, WatchHub, wants
@@ -15,8 +18,8 @@ class Cohort:
     The events come in one answer, as clients expect who watch once.
     """
 
-    __slots__ = ("_revision", "_revisions_count", "_size_bytes", "events", "interest", "is_read",
-                 "next_revision", "watchers")  # fmt: skip
+    __slots__ = ("_is_wide", "_revision", "_revisions_count", "_size_bytes", "events", "interest",
+                 "is_read", "next_revision", "watchers")  # fmt: skip
 
     def __init__(self, interest: Interest, next_revision: int) -> None:
         self.interest = interest
@@ -26,6 +29,8 @@ class Cohort:
         self.events: list[bytes] = []
         self.is_read = False
         """Whether the events are to be sent before more is read."""
+        self._is_wide = False
+        """Whether its range has too many rows to ask the index for them."""
         self._revision = self._revisions_count = self._size_bytes = 0
 
     def read_slice(self, kv: KeyValueStore, hub: WatchHub) -> bool:
@@ -35,7 +40,7 @@ class Cohort:
             return self.is_read
         interest = self.interest
         revision = size = 0
-        for count, (row_id, row) in enumerate(kv.history(self.next_revision)):
+        for count, (row_id, row) in enumerate(self._find_rows(kv)):
             if main_revision(row_id) != revision:
                 self.next_revision = revision = main_revision(row_id)
                 if self._is_enough:
@@ -54,6 +59,22 @@ class Cohort:
         self.next_revision = max(self.next_revision, kv.revision + 1)  # it may lie in the future
         self.is_read = True
         return True
+
+    def _find_rows(self, kv: KeyValueStore) -> Iterator[Row]:
+        """Rows from the next revision on, in order; those of other keys may be among them.
+
+        A watch of quiet keys resumes at a revision of long ago, and thousands do so at once when a member
+        is lost. The index spares them the history, unless that is the shorter way.
+        """
+        rows_max = min(limits.SLICE_ROWS, kv.revision - self.next_revision)
+        if rows_max > 0 and not self._is_wide:
+            key, end = bounds_of(self.interest.key, self.interest.range_end)
+            found = [one[1] for one in islice(kv.versions_from(key, ROW_END, end), rows_max)]
+            if len(found) < rows_max:
+                missed = sorted(one for one in found if main_revision(one) >= self.next_revision)
+                return ((row_id, kv.row(row_id)) for row_id in missed)
+            self._is_wide = True
+        return kv.history(self.next_revision)
 
     def _add(self, revision: int, event: bytes) -> None:
         if revision != self._revision:

@@ -109,12 +109,15 @@ class WatchHub:
         """Those that have an end."""
         self._coming: dict[Watcher, None] = {}
         """Watchers that got no events yet; some begin at a later revision."""
+        self._coming_from = 0
+        """None of them begins before this revision: a member that lags may have thousands."""
         self._deliveries: list[Delivery] = []
         self.watchers_count = 0
 
     def add(self, watcher: Watcher) -> None:
         """Watch from now on."""
         self._coming[watcher] = None
+        self._coming_from = min(self._coming_from, watcher.next_revision)
         self.watchers_count += 1
 
     def remove(self, watcher: Watcher) -> None:
@@ -169,7 +172,7 @@ class WatchHub:
         """Take the changes of one revision, in order."""
         if not self.watchers_count:
             return
-        if self._coming:
+        if self._coming and revision >= self._coming_from:
             self._place(revision)
         for change in changes:
             encoded: dict[bool, bytes] = {}
@@ -217,6 +220,7 @@ class WatchHub:
             audience.receivers = None
             audience.owed = None  # that was before
             watcher.audience = audience
+        self._coming_from = min((watcher.next_revision for watcher in self._coming), default=0)
 
     def _listeners(self, key: bytes) -> Iterator[Audience]:
         found = self._audiences.get((key, b""))

@@ -9,7 +9,8 @@ import pytest
 from etcdwire.changes.rows import key_of
 from raftkv.store import limits
 from raftkv.store.large import LargeStore
-from raftkv.store.mvcc import ROW_END, KeyValueStore
+from raftkv.store.mvcc import ROW_END, KeyValueStore, bounds_of, main_revision
+from raftkv.store.txn import in_range
 from tests.kit.rows import DictRows
 
 KEYS = [b"", b"\0", b"a", b"a\0", b"a\0\1", b"a\1", b"a/1", b"b", b"\xff", b"x" * 200, b"x" * 201]
@@ -123,6 +124,12 @@ class Pair:
                 more, rest = store.count_from(rest, end, revision, steps_max)
                 count += more
             assert not end or count == len(found)
+            first = store.compact_revision + 1  # a watch finds what it has missed either way
+            start, stop = bounds_of(key, end)
+            indexed = sorted(one[1] for one in store.versions_from(start, ROW_END, stop))
+            assert [one for one in indexed if main_revision(one) >= first] == [
+                one for one, row in store.history(first) if in_range(key_of(row), key, end)
+            ]
             return [
                 found,
                 store.rows(found),

@@ -24,6 +24,8 @@ from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.v2.errors import V2Error
 from raftkv.store.v2.tree import EventV2, TreeV2
 from raftkv.values import Index, Term
+from raftkv.watch import limits
+from raftkv.watch.cohort import Cohort
 from raftkv.watch.history_v2 import (
     EVENTS_MAX,
     ROWS_MAX,
@@ -32,7 +34,7 @@ from raftkv.watch.history_v2 import (
     decode_row,
     encode_rows,
 )
-from raftkv.watch.hub import Watcher
+from raftkv.watch.hub import Watcher, WatchHub
 from tests.kit.rows import DictRows
 from tests.kit.ways_back import WaysBack
 
@@ -394,3 +396,38 @@ def test_v2_events_with_large_values_come_back_in_small_rows(tmp_path: Path) -> 
     ways.flush()
     assert ways.find_largest(Table.META) < 1 << 20
     ways.close()
+
+
+@pytest.mark.parametrize(("key", "end"), [(b"q/1", b""), (b"q/", b"q0"), (b"q", b"\0")])
+def test_a_watch_of_quiet_keys_catches_up_in_one_step(key: bytes, end: bytes) -> None:
+    """Thousands resume at once, and each step of each of them lengthens a turn of the loop."""
+    target = machine()
+    for _ in range(3):
+        put(target, b"q/1")
+        for _ in range(limits.SLICE_ROWS):
+            put(target, b"busy")
+    delete(target, b"q/1")
+    cohort = Cohort(Watcher("s", 1, key, end, 3).interest, 3)
+    assert cohort.read_slice(target.kv, target.hub)
+    assert (cohort.is_read, cohort.next_revision) == (True, target.kv.revision + 1)
+    found = decode(WatchResponse, b"".join(cohort.events)).events
+    assert [(one.type, one.kv.version) for one in found if one.kv] == [(0, 2), (0, 3), (1, 0)]
+
+
+def test_watches_of_later_revisions_cost_the_writes_before_nothing() -> None:
+    looked_at = []
+
+    class Hub(WatchHub):
+        def _place(self, revision: int) -> None:
+            looked_at.append(revision)
+            super()._place(revision)
+
+    target = machine()
+    target.hub = Hub(target.kv.row)
+    target.hub.add(Watcher("s", 1, b"a", b"", 9))
+    put(target, b"a")
+    target.hub.add(Watcher("s", 2, b"a", b"", 6))
+    for _ in range(7):
+        put(target, b"a")
+    assert looked_at == [2, 6, 9]
+    assert [(one[0], len(one[2])) for one in events(target)] == [(2, 3), (2, 1), (1, 1)]
