@@ -6,7 +6,7 @@ when the whole transaction is done, and its ids differ per member.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from operator import attrgetter, eq, gt, lt, ne
 from typing import Any, Final
 
@@ -239,6 +239,38 @@ def apply_txn(
     return store.commit(), body
 
 
+class DecidedReads:
+    """A transaction that writes nothing, with its guards evaluated: its ranges may take many steps."""
+
+    def __init__(self, store: KeyValueStore, request: TxnRequest) -> None:
+        """Decide by the present revision.
+
+        Raises:
+            RequestError: one of the ranges cannot be read.
+        """
+        self._request = request
+        self._path: dict[int, bool] = {}
+        operations = _choose(store, request, self._path)
+        _check_chosen(store, operations)
+        store.check_revision(0)
+        self.revision = store.revision
+        self.ranges = [one.request_range for one in operations if one.request_range is not None]
+
+    def join(self, answers: list[bytes]) -> bytes:
+        """The response of ``apply_txn``, from those to ``ranges``; all without headers."""
+        return self._join(self._request, iter(answers))
+
+    def _join(self, request: TxnRequest, answers: Iterator[bytes]) -> bytes:
+        succeeded = self._path[id(request)]
+        parts = [b"\x10\x01"] if succeeded else []
+        for operation in request.success if succeeded else request.failure:
+            if operation.request_txn is None:
+                parts += _wrap_answer(b"\x0a", self.revision, next(answers))
+            else:
+                parts.append(_wrap_nested(self._join(operation.request_txn, answers)))
+        return b"".join(parts)
+
+
 def _choose(store: KeyValueStore, request: TxnRequest, path: dict[int, bool]) -> list[RequestOp]:
     """Evaluate all guards against the state before the transaction, as etcd does.
 
@@ -297,16 +329,25 @@ def _run(store: KeyValueStore, request: TxnRequest, path: dict[int, bool]) -> by
             tag, body = b"\x0a", answer_range(store, operation.request_range)
         elif operation.request_delete_range is not None:
             tag, body = b"\x1a", apply_delete(store, operation.request_delete_range)
-        else:  # etcd leaves the header of a nested transaction empty
+        else:
             assert operation.request_txn is not None
-            inner = encode_field(b"\x22", b"\x0a\0" + _run(store, operation.request_txn, path))
-            parts.append(encode_field(b"\x1a", inner))
+            parts.append(_wrap_nested(_run(store, operation.request_txn, path)))
             continue
-        revision = encode_varint(store.revision_so_far)
-        answer = b"\x0a%c\x18%b%b" % (len(revision) + 1, revision, body)
-        size = encode_varint(len(answer))
-        parts += (b"\x1a", encode_varint(len(answer) + len(size) + 1), tag, size, answer)
+        parts += _wrap_answer(tag, store.revision_so_far, body)
     return b"".join(parts)
+
+
+def _wrap_answer(tag: bytes, revision: int, body: bytes) -> tuple[bytes, ...]:
+    """The answer to one operation, as the parts of a field of the response."""
+    number = encode_varint(revision)
+    answer = b"\x0a%c\x18%b%b" % (len(number) + 1, number, body)
+    size = encode_varint(len(answer))
+    return b"\x1a", encode_varint(len(answer) + len(size) + 1), tag, size, answer
+
+
+def _wrap_nested(body: bytes) -> bytes:
+    """The response of a nested transaction as a field; etcd leaves its header empty."""
+    return encode_field(b"\x1a", encode_field(b"\x22", b"\x0a\0" + body))
 
 
 def _holds(store: KeyValueStore, guard: Compare) -> bool:

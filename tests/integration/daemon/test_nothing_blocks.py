@@ -109,6 +109,12 @@ def works(client: Client, endpoint: str) -> dict[str, Callable[[], object]]:
     def count() -> None:
         assert ask(m.RangeRequest(b"key/", b"key0", count_only=True)).count == KEYS
 
+    def count_in_txn() -> None:
+        request = m.RangeRequest(b"key/", b"key0", count_only=True)
+        (answer,) = client.txn(m.TxnRequest(success=[m.RequestOp(request)])).responses
+        assert answer.response_range is not None
+        assert answer.response_range.count == KEYS
+
     def compact() -> None:
         client.compact(client.put(b"last", b"x"), physical=True)
 
@@ -172,6 +178,7 @@ def works(client: Client, endpoint: str) -> dict[str, Callable[[], object]]:
         "the first of them by its value": read_first,
         "the same as JSON": read_json,
         "count of all keys": count,
+        "the same in a transaction": count_in_txn,
         "HashKV": client.hash_kv,
         "a quarter written anew": rewrite,
         "compaction": compact,

@@ -37,7 +37,7 @@ from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import find_read_refusal
 from raftkv.store.ranges import LargeAnswerError, answer_range, is_filtered
 from raftkv.store.txn import (
-    apply_txn,
+    DecidedReads,
     check_compares,
     check_delete,
     check_put,
@@ -155,22 +155,35 @@ def txn(host: Host, call: Call, data: bytes) -> None:
         propose(host, call, command)
         return
 
-    def answer(call: Call) -> None:
-        try:
-            revision, body = apply_txn(host.machine.kv, request)
-        except RequestError as error:
-            call.fail(error)
-            return
-        call.ok(host.headers.encode(revision, host.term) + body)
+    client = host.turns.client
 
     def answer_anew(call: Call) -> None:
         if not _is_retired(host, call):
-            answer(call)
+            _answer_reads(host, client, request, call)
 
     if may_read_locally(operations):
-        answer(call)
+        _answer_reads(host, client, request, call)
     else:
         read(host, call, answer_anew)
+
+
+def _answer_reads(host: Host, client: int, request: TxnRequest, call: Call) -> None:
+    """Answer a transaction that writes nothing; in steps, if its ranges have many keys."""
+    kv = host.machine.kv
+    try:
+        reads = DecidedReads(kv, request)
+    except RequestError as error:
+        call.fail(error)
+        return
+    head = host.headers.encode(reads.revision, host.term)
+
+    def join(answers: list[bytes]) -> bytes:
+        return head + reads.join(answers)
+
+    if sum(kv.keys_at_most(one.key, one.range_end) for one in reads.ranges) > limits.LARGE_KEYS:
+        large_ranges.Gathering(host, client, call, reads.ranges, join).step()
+    else:
+        call.ok(join([answer_range(kv, one) for one in reads.ranges]))
 
 
 def _propose_usual_txn(host: Host, call: Call, data: bytes, usual: UsualTxn) -> None:

@@ -162,6 +162,54 @@ def answer(host: Host, client: int, call: Call, request: RangeRequest) -> None:
     steps.measure(waiting, waiting.fail, measured)
 
 
+class Gathering:
+    """The ranges of a transaction, one after the other, all as they are at the beginning."""
+
+    def __init__(
+        self,
+        host: Host,
+        client: int,
+        call: Call,
+        requests: list[RangeRequest],
+        join: Callable[[list[bytes]], bytes],
+    ) -> None:
+        """``join`` makes the response of their answers. The caller has checked their revisions."""
+        self._host = host
+        self._call = LongCall(call)
+        self._join = join
+        self._all = [_Steps(host, client, request) for request in requests]
+        self._answers: list[bytes] = []
+        self._work = _read_whole(self._all, self._answers)
+
+    def step(self) -> None:
+        """Read on; the loop is free until the next step."""
+        first = self._all[0]
+        if self._call.is_open and not first.is_lost and next(self._work, False):
+            self._host.turns.add(first.client, self.step)
+            return
+        for steps in self._all:
+            steps.close()
+        if not self._call.is_open:
+            return
+        if first.is_lost:
+            self._call.fail(TIMEOUT)
+        else:
+            self._call.end().ok(self._join(self._answers))
+
+
+def _read_whole(ranges: list[_Steps], answers: list[bytes]) -> Iterator[bool]:
+    """Add the answer to each range, without a header; yields True after each step."""
+    for steps in ranges:
+        while not steps.walk.measure(limits.KEYS_PER_STEP, limits.BYTES_PER_STEP):
+            yield True
+        pieces: list[bytes] = []
+        for piece in steps.walk.pieces(limits.KEYS_PER_PIECE, limits.BYTES_PER_STEP):
+            pieces.append(piece)
+            yield True
+        answers.append(b"".join((*pieces, steps.walk.tail)))
+        yield True
+
+
 def _check_streamed(request: RangeRequest) -> None:
     """Refuse what etcd does not stream either.
 

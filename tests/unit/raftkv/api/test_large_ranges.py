@@ -18,6 +18,7 @@ from raftkv.api.v3 import large_ranges
 from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.server.protocols.grpc_calls import UnaryCall
 from raftkv.store.range_walk import RangeWalk
+from raftkv.store.txn import apply_txn
 from tests.kit.one_member import Answer, OneMember, Stream
 
 KEYS = 12_000
@@ -266,3 +267,53 @@ def test_keys_beyond_the_limit_are_only_counted() -> None:
     assert (len(found.kvs), found.count, found.more) == (10, KEYS, True)
     assert turns <= KEYS // limits.KEYS_PER_STEP // 2
     assert answer.closed is None, "nothing is kept for a call that is answered"
+
+
+def reading_txn() -> m.TxnRequest:
+    ranges = [
+        m.RangeRequest(b"k", b"l", keys_only=True),
+        m.RangeRequest(b"k000007"),
+        m.RangeRequest(b"k", b"\0", 3, sort_order=m.SortOrder.DESCEND),
+        m.RangeRequest(b"k", b"l", count_only=True),
+        m.RangeRequest(b"k", b"l", revision=1),
+    ]
+    first, *others = (m.RequestOp(request_range=one) for one in ranges)
+    guard = m.Compare(target=m.CompareTarget.VERSION, key=b"k000007", version=2)
+    inner = m.RequestOp(request_txn=m.TxnRequest([guard], [first], others))
+    return m.TxnRequest(success=[first, inner, others[0]])
+
+
+@pytest.mark.parametrize("large_keys", [limits.LARGE_KEYS, 100 * KEYS])
+def test_a_transaction_that_only_reads_takes_turns_and_sees_one_revision(
+    large_keys: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LARGE_KEYS", large_keys)
+    member = filled()
+    kv = member.machine.kv
+    revision, body = apply_txn(kv, reading_txn())
+    answer = member.call("Txn", reading_txn())
+    assert (answer.body is None) == (large_keys < KEYS)
+    member.must("Put", m.PutRequest(b"k000007"), m.PutResponse)
+    member.must("DeleteRange", m.DeleteRangeRequest(b"k01", b"l"), m.DeleteRangeResponse)
+    member.must("Compact", m.CompactionRequest(kv.revision), m.CompactionResponse)
+    while member.later:
+        kv.forget_slice(KEYS)
+        member.run_later()
+    assert answer.body == member.headers.encode(revision, member.term) + body
+    assert not kv._held
+
+
+@pytest.mark.parametrize("trouble", ["given up", "snapshot"])
+def test_a_transaction_that_cannot_be_answered_reads_no_more(trouble: str) -> None:
+    member = filled()
+    kv = member.machine.kv
+    answer = member.call("Txn", reading_txn())
+    if trouble == "snapshot":
+        member.machine.replace(filled().machine)
+    else:
+        assert answer.closed is not None
+        answer.closed()
+    member.run_later()
+    assert not kv._held
+    assert answer.body is None
+    assert (answer.error is not None) == (trouble == "snapshot")
