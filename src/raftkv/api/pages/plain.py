@@ -42,7 +42,7 @@ _VERSIONS: Final = {
 _VERSION: Final = json.dumps(_VERSIONS, separators=(",", ":")).encode()
 
 
-_UNCLEAN: Final = re.compile(r"//|/\.\.?(/|$)")
+_UNCLEAN: Final = re.compile(r"//|/\.\.?(/|\Z)")
 
 
 def _clean(path: str) -> str:

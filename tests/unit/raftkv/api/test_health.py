@@ -92,3 +92,8 @@ def test_a_watch_of_it_stays_open(service: str, status: int) -> None:
     grpc_health.watch(stream, encode(HealthCheckRequest(service)))
     assert [decode(HealthCheckResponse, sent).status for sent in stream.sent] == [status]
     assert stream.is_open
+
+
+def test_only_a_path_that_can_be_cleaned_is_redirected() -> None:
+    assert ask(OneMember(), "GET /v2/keys/a/..")[0] == 301
+    assert ask(OneMember(), "GET /v2/keys/a/..%0A")[0] == 404
