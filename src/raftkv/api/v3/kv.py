@@ -155,20 +155,45 @@ def txn(host: Host, call: Call, data: bytes) -> None:
         propose(host, call, command)
         return
 
+    _read_txn(host, call, request, operations)
+
+
+def _read_txn(host: Host, call: Call, request: TxnRequest, operations: list[RequestOp]) -> None:
+    """Answer a transaction that writes nothing as a range is: now, or in the client's turn."""
     client = host.turns.client
+
+    def take_turn(waiting: LongCall) -> None:
+        if waiting.is_open:
+            _answer_reads(host, client, request, waiting.end())
+
+    def answer(call: Call) -> None:
+        ranges = [one.request_range for one in operations if one.request_range is not None]
+        if _count_keys(host, ranges) > limits.SHORT_KEYS:
+            host.turns.add(client, partial(take_turn, LongCall(call)))
+        else:
+            _answer_reads(host, client, request, call)
 
     def answer_anew(call: Call) -> None:
         if not _is_retired(host, call):
-            _answer_reads(host, client, request, call)
+            answer(call)
 
     if may_read_locally(operations):
-        _answer_reads(host, client, request, call)
+        answer(call)
     else:
         read(host, call, answer_anew)
 
 
+def _count_keys(host: Host, ranges: list[RangeRequest]) -> int:
+    """More keys than these are not in the ranges that have an end."""
+    kv = host.machine.kv
+    return sum(kv.keys_at_most(one.key, one.range_end) for one in ranges if one.range_end)
+
+
 def _answer_reads(host: Host, client: int, request: TxnRequest, call: Call) -> None:
-    """Answer a transaction that writes nothing; in steps, if its ranges have many keys."""
+    """Decide it now; read its ranges in steps if they have very many keys."""
+    if is_unidentified(host, call):
+        call.fail(AUTH_OLD_REVISION)
+        return
     kv = host.machine.kv
     try:
         reads = DecidedReads(kv, request)
@@ -180,7 +205,7 @@ def _answer_reads(host: Host, client: int, request: TxnRequest, call: Call) -> N
     def join(answers: list[bytes]) -> bytes:
         return head + reads.join(answers)
 
-    if sum(kv.keys_at_most(one.key, one.range_end) for one in reads.ranges) > limits.LARGE_KEYS:
+    if _count_keys(host, reads.ranges) > limits.LARGE_KEYS:
         large_ranges.Gathering(host, client, call, reads.ranges, join).step()
     else:
         call.ok(join([answer_range(kv, one) for one in reads.ranges]))

@@ -9,7 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from etcdwire import messages as m
-from etcdwire.errors import ApiError
+from etcdwire import messages_auth as ma
+from etcdwire.errors import AUTH_OLD_REVISION, ApiError
 from etcdwire.protobuf import Message, decode, encode
 from raftkv.api import limits
 from raftkv.api.access import Caller
@@ -292,6 +293,8 @@ def test_a_transaction_that_only_reads_takes_turns_and_sees_one_revision(
     kv = member.machine.kv
     revision, body = apply_txn(kv, reading_txn())
     answer = member.call("Txn", reading_txn())
+    assert answer.body is None, "it waits for its turn"
+    member.run_later()
     assert (answer.body is None) == (large_keys < KEYS)
     member.must("Put", m.PutRequest(b"k000007"), m.PutResponse)
     member.must("DeleteRange", m.DeleteRangeRequest(b"k01", b"l"), m.DeleteRangeResponse)
@@ -308,6 +311,8 @@ def test_a_transaction_that_cannot_be_answered_reads_no_more(trouble: str) -> No
     member = filled()
     kv = member.machine.kv
     answer = member.call("Txn", reading_txn())
+    member.run_later()
+    assert kv._held
     if trouble == "snapshot":
         member.machine.replace(filled().machine)
     else:
@@ -317,3 +322,13 @@ def test_a_transaction_that_cannot_be_answered_reads_no_more(trouble: str) -> No
     assert not kv._held
     assert answer.body is None
     assert (answer.error is not None) == (trouble == "snapshot")
+
+
+def test_a_transaction_that_waits_for_its_turn_shows_nothing_once_users_count() -> None:
+    member = filled()
+    member.must("UserAdd", ma.AuthUserAddRequest("root", "p"), ma.HeaderOnly)
+    member.must("UserGrantRole", ma.AuthUserGrantRoleRequest("root", "root"), ma.HeaderOnly)
+    answer = member.call("Txn", reading_txn())
+    member.must("AuthEnable", ma.Nothing(), ma.HeaderOnly)
+    member.deliver()
+    assert answer.error == AUTH_OLD_REVISION
