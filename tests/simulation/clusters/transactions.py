@@ -46,6 +46,7 @@ def compare(read: Callable[[Waiter], None], done: Callable[[], None]) -> None:
         machine=SimpleNamespace(kv=KeyValueStore(NoRows()), is_guarded=False),
         headers=HeaderEncoder(1, 1),
         term=1,
+        turns=SimpleNamespace(client=0),
         read=read,
     )
     v3_kv.txn(host, _Call(done), _GUARD)
