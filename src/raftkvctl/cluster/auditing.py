@@ -7,12 +7,16 @@ import json
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from heapq import nlargest
 from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.key_ranges import prefix_end
 from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse, read_range
 from kvclient import Client, KvClientError, RequestError
+from kvclient.archive.times import parse_time
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosing import find_span
 from raftkvctl.cluster.reaching import connect_member
@@ -23,6 +27,9 @@ from raftkvctl.progress import with_progress
 LISTED: Final = 20
 AGAIN_MAX: Final = 3
 """So often a log may be rotated while it is read."""
+COARSE_MS: Final = 2000
+"""The time of a file may be so much before that of its last line."""
+TWO_NAMES: Final = "a file of its log has two names: move the link to another folder"
 HEADS: Final = ("TIME (UTC)", "USER", "FROM", "REQUEST", "KEYS", "RESULT")
 NAMED_MAX: Final = 3
 """Changes of one transaction that a line names."""
@@ -106,9 +113,8 @@ def _ask(
     """The same of one member, and the gaps in its log; from the start when that was rotated meanwhile."""
     for attempt in range(AGAIN_MAX):
         try:
-            pieces = list(
-                with_progress(_read(client, wanted), f"pieces of the log of {name} read")
-            )
+            read = _read(client, wanted, skips=not attempt)
+            pieces = list(with_progress(read, f"pieces of the log of {name} read"))
             lines = [line for piece in pieces for line in piece.lines]
         except RequestError as error:
             if error.code != Code.ABORTED or attempt == AGAIN_MAX - 1:
@@ -127,18 +133,31 @@ def _ask(
     return [], []
 
 
-def _read(client: Client, wanted: AuditRequest) -> Iterator[AuditResponse]:
-    """Pieces, until there are enough in the files that were read to their end."""
-    place, found = (0, 0), 0
+def _read(client: Client, wanted: AuditRequest, *, skips: bool) -> Iterator[AuditResponse]:
+    """Pieces. The order of files proves nothing: one may be a copy of a part, or begin by a wrong clock.
+
+    ``skips``: once there are enough lines, files are left out that were last written before all of them.
+    If that is the one being read, as after a clock was set back, the member takes it for rotated.
+
+    Raises:
+        KvClientError: the member leads in a circle.
+    """
+    request, places = replace(wanted), set()
+    times: list[str] = []
     while True:
-        request = AuditRequest(wanted.key, wanted.range_end, wanted.since_ms, wanted.limit, *place)
         piece = client.call(AUDIT_PATH, request, AuditResponse)
         yield piece
-        found += len(piece.lines)
-        has_ended = piece.next_file_id != place[0] and place[0] != 0
-        place = piece.next_file_id, piece.next_offset
-        if not place[0] or (has_ended and wanted.limit and found >= wanted.limit):
+        if not piece.next_file_id:
             return
+        request.file_id, request.offset = place = piece.next_file_id, piece.next_offset
+        if place in places:
+            raise KvClientError(TWO_NAMES)
+        places.add(place)
+        found = (str(json.loads(line)["time"]) for line in piece.lines)
+        times = nlargest(wanted.limit, (*times, *found)) if wanted.limit else []
+        if skips and 0 < wanted.limit == len(times):
+            with suppress(ValueError):  # a damaged line
+                request.since_ms = max(wanted.since_ms, parse_time(times[-1]) * 1000 - COARSE_MS)
 
 
 def _print(records: list[dict[str, Any]]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import random
 import re
 import resource
 import shutil
@@ -13,6 +14,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -23,6 +25,7 @@ from etcdwire.messages import PutRequest
 from etcdwire.messages_lock import LockRequest, LockResponse
 from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError, put
+from kvclient.archive.times import parse_time
 from raftkv.api.audit.lines import dropped_line
 from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
@@ -263,6 +266,51 @@ def test_a_search_says_that_requests_were_dropped(
             assert run(["--endpoints", cluster.endpoints[0], "audit", "k", *flags]) == 1
             told = f"m0 could not log {count} requests: changes may be missing\n"
             assert capsys.readouterr().err == told
+
+
+def test_the_last_changes_are_told_whatever_lies_beside_the_log(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Copies of a part, archives, and files that were begun with a wrong clock. Old ones are not read."""
+    file, start_s = tmp_path / "audit.log", 1_700_000_000
+
+    def write(name: str, seconds: Sequence[int], written_s: int, head: str = "") -> None:
+        times = (time.strftime("%Y-%m-%dT%H:%M:%S.000Z", time.gmtime(one)) for one in seconds)
+        data = (
+            head + "".join(f'{{"time":"{t}","method":"Put","key":"k"}}\n' for t in times)
+        ).encode()
+        (tmp_path / name).write_bytes(gzip.compress(data) if name.endswith(".gz") else data)
+        os.utime(tmp_path / name, (written_s, written_s))
+
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        cluster.wait_published()
+        for seed in range(20):
+            rng = random.Random(seed)
+            for path in tmp_path.glob("audit.log.*"):
+                path.unlink()
+            write("audit.log.9.xz", (), 0)
+            for age in (3, 2, 1):
+                seconds = range(start_s + (3 - age) * 1000, start_s + (4 - age) * 1000, 100)
+                head = rng.choice(("", '{"time":"1970-01-01T00:00:09.000Z"}\n'))
+                write(f"audit.log.{age}{rng.choice(('', '.gz'))}", seconds, seconds[-1], head)
+                write(f"audit.log.bak{age}", seconds[: rng.randrange(8)], seconds[8], head)
+            words = ["audit", "k", "--limit=2", "-w", "json"]
+            assert run(["--endpoints", cluster.endpoints[0], *words]) == 0
+            told = [parse_time(one["time"]) for one in json.loads(capsys.readouterr().out)]
+            assert told == [start_s + 2800, start_s + 2900], seed
+        (tmp_path / "audit.log.9.xz").unlink()
+        write("audit.log.0", range(start_s + 5000, start_s + 5002), start_s + 3000)  # set back
+        assert run(["--endpoints", cluster.endpoints[0], *words]) == 0
+        assert parse_time(json.loads(capsys.readouterr().out)[-1]["time"]) == start_s + 5001
+
+
+def test_a_search_ends_beside_a_link(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = tmp_path / "audit.log"
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        cluster.wait_published()
+        os.link(file, tmp_path / "audit.log.evidence")
+        assert run(["--endpoints", cluster.endpoints[0], "audit", "k"]) == 1
+        assert "has two names" in capsys.readouterr().err
 
 
 def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:
