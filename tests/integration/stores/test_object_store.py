@@ -20,7 +20,7 @@ from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups import object_store
 from etcd_charm.workload.backups.encryption import measure
 from etcd_charm.workload.backups.object_store import PART_BYTES, ObjectStore
-from tests.kit.bucket_server import BucketServer, serve_bucket
+from tests.kit.bucket_server import PROGRAMS, BucketServer, serve_bucket
 
 ROOT = Path(__file__).resolve().parents[3]
 KEY = "a key of 16 or more"
@@ -37,6 +37,12 @@ def stall(client, *words, **named):
 object_store.minio.Minio._upload_part = stall
 bucket = Bucket("backups", *sys.argv[2:], "etcd", uri_style="path")
 object_store.ObjectStore(bucket).put(Path(sys.argv[1]), "prod-etcd")
+"""
+UPLOAD = """
+import sys
+import boto3
+session = boto3.Session(*sys.argv[2:4], region_name="us-east-1")
+session.client("s3", endpoint_url=sys.argv[1]).put_object(Bucket="backups", Key=sys.argv[4])
 """
 
 
@@ -213,3 +219,13 @@ def test_a_folder_that_was_made_by_hand_is_no_obstacle(
     for folder in ("", "app"):
         assert [str(entry.path) for entry in store.list_snapshots(folder)] == [snapshot_id]
     assert not ArchiveStore(store, "app").list_segments("1")
+
+
+def test_a_name_with_a_dot_for_a_folder_is_no_snapshot(server: BucketServer) -> None:
+    """Amazon's client sends it as it is typed; ours cannot ask for it."""
+    name = "dotted/app/./etcd-snapshot-2026-02-01-00.00.00.tar.gz"
+    words = (server.url, server.access_key, server.secret_key, name)
+    subprocess.run([PROGRAMS / "python", "-c", UPLOAD, *words], check=True)
+    store = ObjectStore(replace(make_bucket(server), path="dotted"))
+    assert store.list_names("app") == [name.removeprefix("dotted/app/")]
+    assert not ArchiveStore(store, "app").list_continued()

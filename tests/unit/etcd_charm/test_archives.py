@@ -238,6 +238,48 @@ def test_a_file_that_somebody_else_has_put_there_costs_no_snapshot_its_changes(s
     assert min(archive.list_segments("1")) == Span(1, 10)
 
 
+RENAMED = ["keep.tar.gz", "before.tar.gz", "etcd-snapshot-keep.tar.gz", "saved/for-good.tar.gz"]
+
+
+@pytest.mark.parametrize("name", RENAMED)
+@pytest.mark.parametrize(("revision", "at"), [(2, 2), (5, 1), (10, 1), (25, 0)])
+def test_a_renamed_snapshot_is_as_new_as_its_revision(store, name, revision, at):
+    """A restore begins with the first that fits, and the archiver tries the key on that."""
+    store.objects[f"app/{name}"] = b""
+    store.places[f"app/{name}"] = format_place(1, revision, revision)
+    ids = [f"app/etcd-snapshot-{number}.tar.gz" for number in (2, 1)]
+    ids.insert(at, f"app/{name}")
+    assert [one.base.snapshot_id for one in ArchiveStore(store, "app").list_continued()] == ids
+
+
+@pytest.mark.parametrize("name", RENAMED)
+def test_a_snapshot_that_is_kept_for_good_keeps_no_changes_for_good(store, name):
+    store.objects[f"app/{name}"] = b""
+    store.places[f"app/{name}"] = format_place(1, 5, 5)
+    archive = ArchiveStore(store, "app")
+    archive.drop_outdated("1", 2)
+    assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
+
+
+def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
+    class ClosedStore(FakeStore):
+        def read_place(self, snapshot_id):
+            if snapshot_id not in self.places:
+                raise NeedsOperator("it denies access")
+            return super().read_place(snapshot_id)
+
+    store, own = ClosedStore(), "app/etcd-snapshot-1.tar.gz"
+    store.objects = {own: b"", "app/upload.tar.gz": b""}
+    store.places[own] = format_place(1, 5, 5)
+    archive = ArchiveStore(store, "app")
+    assert [one.base.snapshot_id for one in archive.list_continued()] == [own]
+    with pytest.raises(NeedsOperator):
+        archive.list_continued(snapshot_id="app/upload.tar.gz")
+    del store.places[own]
+    with pytest.raises(NeedsOperator):
+        archive.drop_outdated("1", 1)
+
+
 @pytest.mark.parametrize("name", ["before-upgrade.tar.gz", "2025/etcd-snapshot-1.tar.gz"])
 def test_retention_deletes_only_scheduled_snapshots(name):
     names = [f"app/scheduled/etcd-snapshot-{number}.tar.gz" for number in (2, 3, 4)]

@@ -7,6 +7,7 @@ can be restored without a look into any object. No object is ever moved.
 
 import math
 import os
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -58,6 +59,7 @@ LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
 BEGUN: Final = "begun"
 """An object that stays in the folder of a branch, also where that has no segments."""
+_DATED: Final = re.compile(rf"{SNAPSHOT_PREFIX}[\d.-]+\.tar\.gz")
 
 Folders = dict[str, dict[Span, str]]
 """The names of segments by their revisions, for each history."""
@@ -112,6 +114,25 @@ def _read_base(entry: SnapshotEntry, place: str, known: Iterable[str]) -> Base |
     )
     history = next((name for end_s, name in aside if entry.made_at <= format_time(end_s)), history)
     return Base(str(entry.path), entry.made_at, int(first), int(last), history)
+
+
+def _is_dated(path: Path) -> bool:
+    """Whether a snapshot has the name that it was given, which says how new it is."""
+    return _DATED.fullmatch(path.name.removesuffix(ENCRYPTED)) is not None
+
+
+def _place_renamed(bases: Iterable[Base]) -> list[Base]:
+    """Return snapshots in their order; one that was renamed goes where its revision belongs."""
+    found: list[Base] = []
+    for base in bases:
+        older = (
+            at
+            for at, one in enumerate(found)
+            if one.history == base.history and one.revision <= base.revision
+        )
+        at = len(found) if _is_dated(Path(base.snapshot_id)) else next(older, len(found))
+        found.insert(at, base)
+    return found
 
 
 class ArchiveStore:
@@ -193,17 +214,27 @@ class ArchiveStore:
         folders, also where nothing was archived. A file that somebody else has put there takes
         no snapshot's place.
         """
-        listed = self._objects.list_snapshots(self._folder)
+        listed = list(self._objects.list_snapshots(self._folder))
+        listed.sort(key=lambda entry: not _is_dated(entry.path))
         newest = {*listed[:count], *list(filter(self._is_own, listed))[:count]}
         entries = [one for one in listed if one in newest or str(one.path) == snapshot_id]
-        places = [(entry, self._objects.read_place(str(entry.path))) for entry in entries]
+        places = [(entry, self._read_place(entry, snapshot_id)) for entry in entries]
         folders = self._list_folders()
-        bases = [base for one in places if (base := _read_base(*one, folders))]
+        bases = _place_renamed(base for one in places if (base := _read_base(*one, folders)))
         return bases, {base.history: {} for base in bases} | folders
 
     def _is_own(self, entry: SnapshotEntry) -> bool:
         folders = Path(self._folder), Path(self._folder, SCHEDULED)
-        return entry.path.parent in folders and entry.path.name.startswith(SNAPSHOT_PREFIX)
+        return entry.path.parent in folders and _is_dated(entry.path)
+
+    def _read_place(self, entry: SnapshotEntry, snapshot_id: str) -> str:
+        """Return what a snapshot says. Somebody else's file may be closed to this access key."""
+        try:
+            return self._objects.read_place(str(entry.path))
+        except NeedsOperator:
+            if self._is_own(entry) or str(entry.path) == snapshot_id:
+                raise
+            return ""
 
     def list_continued(
         self, kept: int = 0, snapshot_id: str = "", present: Present = UNKNOWN

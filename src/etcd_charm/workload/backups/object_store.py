@@ -199,13 +199,13 @@ class ObjectStore(SnapshotStore):
         """All objects below a prefix, but for archived changes: there are thousands of them.
 
         A folder that was made in a store's console is an object, and is listed within itself. One
-        without a name, between two slashes, has no place in an id.
+        without a name, or with a dot for it, has no place in an id.
         """
         for entry in client.list_objects(self._bucket.name, prefix):
             name = str(entry.object_name)
             if not entry.is_dir:
                 yield entry
-            elif name != prefix and not name.endswith((f"/{CHANGES}/", "//")):
+            elif name != prefix and not name.endswith((f"/{CHANGES}/", "//", "/./")):
                 yield from self._walk(client, name)
 
     def read_place(self, snapshot_id: str) -> str:
