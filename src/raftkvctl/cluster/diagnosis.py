@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 from itertools import chain
@@ -242,7 +242,12 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     problems: list[Problem] = []
     for member in members:
         problems += _join(member, names)
-    problems = [one for one in problems if not _is_starved(one, problems, members)]
+    busy = [one for one in problems if one.cause in PROCESSOR]
+    standstills = [
+        (member.name, [one.ended_ms for one in member.samples if one.lag_us >= STANDSTILL_US])
+        for member in members
+    ]
+    problems = [one for one in problems if not _is_starved(one, busy, standstills)]
     problems = _join_shared(problems)
     for problem in problems:
         _add_effects(problem, members)
@@ -333,9 +338,12 @@ def _join_shared(problems: Iterable[Problem]) -> list[Problem]:
 
 
 def _is_starved(
-    problem: Problem, problems: Sequence[Problem], members: Sequence[MemberHistory]
+    problem: Problem, busy: Sequence[Problem], standstills: Sequence[tuple[str, Sequence[int]]]
 ) -> bool:
-    """Whether one of two members was only too late to answer or to listen, for want of a processor."""
+    """Whether one of two members was only too late to answer or to listen, for want of a processor.
+
+    ``standstills``: when each member noted one, in order.
+    """
     causes: tuple[Cause, ...]
     if problem.evidence == NO_HEARTBEAT:
         ends, causes = [problem.other], PROCESSOR
@@ -343,18 +351,16 @@ def _is_starved(
         ends, causes = [problem.other, problem.member], (STOOD_STILL,)
     else:
         return False
-
-    def is_near(began_ms: int, ended_ms: int) -> bool:
-        return began_ms <= problem.ended_ms + GAP_MS and problem.began_ms <= ended_ms + GAP_MS
-
+    first_ms, last_ms = problem.began_ms - GAP_MS, problem.ended_ms + GAP_MS
     return any(
-        one.member in ends and one.cause in causes and is_near(one.began_ms, one.ended_ms)
-        for one in problems
+        name in ends and bisect_left(times, first_ms) < bisect_right(times, last_ms)
+        for name, times in standstills
     ) and any(
-        sample.lag_us >= STANDSTILL_US and is_near(sample.ended_ms, sample.ended_ms)
-        for member in members
-        if member.name in ends
-        for sample in member.samples
+        one.began_ms <= last_ms
+        and first_ms <= one.ended_ms
+        and one.member in ends
+        and one.cause in causes
+        for one in busy
     )
 
 

@@ -326,18 +326,19 @@ def test_samples_of_earlier_days_make_no_absence_longer(seed: int, tmp_path: Pat
             assert stopped_ms < now_ms - DAY_MS
 
 
+class Counted(list[MemberSample]):
+    passes = looks = 0
+
+    def __getitem__(self, at: Any) -> Any:
+        self.looks += 1
+        return super().__getitem__(at)
+
+    def __iter__(self) -> Iterator[MemberSample]:
+        self.passes += 1
+        return super().__iter__()
+
+
 def test_the_day_is_not_read_again_for_each_of_many_problems() -> None:
-    class Counted(list[MemberSample]):
-        passes = looks = 0
-
-        def __getitem__(self, at: Any) -> Any:
-            self.looks += 1
-            return super().__getitem__(at)
-
-        def __iter__(self) -> Iterator[MemberSample]:
-            self.passes += 1
-            return super().__iter__()
-
     samples = Counted(quiet(n, is_disk_full=n % 10 == 0, failed=1) for n in range(1000))
     samples.append(quiet(0, ended_ms=1000 * DAY_MS))  # by a clock that was ahead
     problems = find_problems([MemberHistory("m1", 1, samples)])
@@ -363,3 +364,12 @@ def test_a_start_with_a_wrong_clock_makes_no_absence(
     assert not compare_clocks(members, samples[-1].ended_ms)
     found = [(p.evidence, p.ended_ms) for p in find_problems(members) if p.cause is RESTART]
     assert found == ([] if is_new else [("it was away for 60 s", quiet(0).ended_ms)])
+
+
+def test_the_day_is_not_read_again_for_each_missed_heartbeat() -> None:
+    silent = [PeerSample(2, 0, 0)]
+    leader = [quiet(n, peers=silent) if n % 10 == 5 else quiet(n) for n in range(1000)]
+    busy = Counted(quiet(n, cpu_own=900, peers=[]) for n in range(1000))
+    problems = find_problems([MemberHistory("m1", 1, leader), MemberHistory("m2", 2, busy)])
+    assert sum(problem.other == "m2" for problem in problems) == 100
+    assert busy.passes < 10
