@@ -74,6 +74,11 @@ RETIRED: Final = Cause(
     "this cluster has retired, and takes no writes",
     "send clients to the cluster that took over; with its URLs in --follow this one becomes its standby",
 )
+HANDING_OVER: Final = Cause(
+    0,
+    "this cluster is handing over to its standby, and takes no writes",
+    "wait: if the standby does not take over, this cluster goes on after 30 seconds",
+)
 NOT_FOLLOWING: Final = Cause(
     0,
     "this cluster does not follow the primary",
@@ -300,7 +305,7 @@ def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Probl
 
 
 def look_at_part(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
-    """What is wrong now with a standby, and that a cluster has retired."""
+    """What is wrong now with a standby, and that a cluster hands over or has retired."""
 
     def rank(member: MemberHistory) -> tuple[int, bool, int]:
         header = member.part.header or ResponseHeader()
@@ -316,6 +321,8 @@ def look_at_part(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]
 
     if part.phase == "retired":
         add(RETIRED, f"{part.other} took over" if part.other else "it names no successor")
+    if part.phase == "handing-over":
+        add(HANDING_OVER, f"{part.other} is being promoted")
     if part.phase == "copying":
         add(FILLING, part.error or f"its primary is {part.other}")
     elif part.error:

@@ -373,3 +373,9 @@ def test_the_day_is_not_read_again_for_each_missed_heartbeat() -> None:
     problems = find_problems([MemberHistory("m1", 1, leader), MemberHistory("m2", 2, busy)])
     assert sum(problem.other == "m2" for problem in problems) == 100
     assert busy.passes < 10
+
+
+def test_a_handing_over_is_told_while_it_lasts() -> None:
+    part = StandbyStatusResponse(phase="handing-over", other="https://standby:2379")
+    (problem,) = look_at_part([MemberHistory("m1", 1, part=part)], 0)
+    assert "takes no writes" in problem.title
