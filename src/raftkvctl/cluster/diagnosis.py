@@ -476,10 +476,11 @@ def _look(
         lacks_core &= _core_wait_us(sample) >= sample.syncs * sample.sync_mean_us / 2
     is_explained = is_slow and not lacks_core
     if is_explained:
-        text = (
-            f"a sync of the log took {sample.sync_mean_us / 1000:.0f} ms on average and "
-            f"{sample.sync_longest_us / 1000:.0f} ms at most (usually {usual.sync_us / 1000:.1f} ms)"
-        )
+        longest = f"{sample.sync_longest_us / 1000:.0f} ms"
+        took = f"took {sample.sync_mean_us / 1000:.0f} ms on average and {longest} at most"
+        if not sample.syncs:
+            took = f"had not ended after {longest}"
+        text = f"a sync of the log {took} (usually {usual.sync_us / 1000:.1f} ms)"
         yield DISK_SLOW, "", text, sample.sync_longest_us
     found = list(_look_at_processor(sample, former, seconds))
     yield from found

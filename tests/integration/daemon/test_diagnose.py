@@ -168,6 +168,22 @@ def test_one_long_sync_is_noted_among_many_short_ones(tmp_path: Path) -> None:
         assert max(sample.sync_longest_us for sample in read_samples()) >= 700_000
 
 
+@pytest.mark.skipif(shutil.which("strace") is None, reason="no strace here")
+def test_a_disk_that_hangs_is_named_while_it_does(tmp_path: Path, capsys: Output) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, Client(cluster.endpoints, timeout_s=1) as client:
+
+        def is_named() -> bool:
+            with suppress(KvClientError):
+                client.put("k", bytes(100_000))  # too large for the event loop to sync it
+            told = diagnose(cluster.endpoints, capsys, 60)
+            return any("had not ended" in one["evidence"] for one in told)
+
+        cluster.settle_level()
+        cluster.wait_published()
+        with syncs_with("delay_enter=600000000", cluster.members[0], tmp_path / "strace.log"):
+            wait_for(is_named, 6 * INTERVAL_S, "the disk is named")
+
+
 @contextmanager
 def slow_disk(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
     member = cluster.members[leader]

@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
+from raftkv.replica.views import ReplicaViews
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkv.server.samples.times import RevisionTimes
@@ -45,6 +46,28 @@ class SampledHost(Host, Protocol):
     def is_disk_full(self) -> bool:
         """Whether writes are refused for want of space."""
 
+    @property
+    def replica(self) -> ReplicaViews:
+        """Where its log ends."""
+
+
+class OpenSync:
+    """How long entries have waited for a sync at least. One that never ends is in no histogram."""
+
+    def __init__(self) -> None:
+        self._last_index = 0
+        self._syncs = -1
+        self._since_s: float | None = None
+
+    def look(self, now_s: float, last_index: int, syncs: int, *, is_disk_full: bool) -> float:
+        """Take the end of the log and the number of syncs that have ended; return seconds."""
+        if syncs != self._syncs or is_disk_full:
+            self._since_s = None
+        elif self._since_s is None and last_index > self._last_index:
+            self._since_s = now_s
+        self._last_index, self._syncs = last_index, syncs
+        return 0.0 if self._since_s is None else now_s - self._since_s
+
 
 class Recorder:
     """Implements ``api.host.Samples``."""
@@ -67,6 +90,7 @@ class Recorder:
         self._lag_s = 0.0
         self._collecting_since_s = 0.0
         self._collection_s = 0.0
+        self._open_sync = OpenSync()
         self._former = _Counts(host)
 
     def start(self) -> None:
@@ -123,8 +147,16 @@ class Recorder:
         now_s = time.monotonic()
         self._lag_s = max(self._lag_s, now_s - self._due_s)
         self._note_second(time.time())
+        host = self._host
+        waited_s = self._open_sync.look(
+            now_s,
+            host.replica.last_index,
+            host.figures.log_sync.count,
+            is_disk_full=host.is_disk_full,
+        )
         if now_s - self._taken_s >= self._interval_s:
             sample = self._take(now_s)
+            sample.sync_longest_us = max(sample.sync_longest_us, int(waited_s * 1e6))
             self._recent.append(sample)
             if self._ring is not None:
                 self._to_write.put(partial(self._ring.write, sample.ended_ms, pack(sample)))

@@ -12,7 +12,7 @@ import pytest
 from etcdwire import protobuf
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
-from raftkv.server.samples.recorder import TROUBLE_CHARS, shorten_trouble
+from raftkv.server.samples.recorder import TROUBLE_CHARS, OpenSync, shorten_trouble
 from raftkv.server.samples.ring import DAY_MS, SLOT_BYTES, SampleRing, pack, unpack
 
 STEP_MS = 60_000
@@ -116,3 +116,14 @@ def test_pages_of_a_day_decode_each_sample_once(seed, tmp_path, monkeypatch) -> 
             found += (sample.ended_ms for sample in page)
     assert found == sorted(filter(None, kept.values()))
     assert decode.call_count == len(found)
+
+
+def test_a_sync_that_does_not_end_is_measured() -> None:
+    looks = [
+        (7, 0, False, 0), (7, 0, False, 0),  # what was in the log at the start waits for nothing
+        (8, 1, False, 0), (9, 1, False, 0), (9, 1, False, 1), (12, 1, False, 2), (12, 2, False, 0),
+        (12, 2, False, 0), (13, 2, True, 0), (13, 2, True, 0),
+    ]  # fmt: skip
+    sync = OpenSync()
+    for now_s, (last_index, syncs, is_full, waited_s) in enumerate(looks):
+        assert sync.look(now_s, last_index, syncs, is_disk_full=is_full) == waited_s, now_s
