@@ -91,8 +91,17 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
         known = list_known(members, first_ms, last_ms, now_ms)
         began = f"between {_clock(min(known))} and {_clock(max(known))}" if known else ""
         what = "Nothing else unusual" if missing else "Nothing unusual"
+        if failed := count_failed(members, known):
+            what = f"No cause is known, but {failed} writes or changes of members failed"
         print(f"{what} {began}." if known else NOT_KNOWN)
     return 0
+
+
+def count_failed(members: Sequence[MemberHistory], known: Sequence[int]) -> int:
+    """Proposals without a result, in the samples of ``list_known``."""
+    times = set(known)
+    samples = (sample for member in members for sample in member.samples)
+    return sum(sample.failed for sample in samples if sample.ended_ms in times)
 
 
 def list_known(

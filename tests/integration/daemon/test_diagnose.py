@@ -86,6 +86,20 @@ def test_a_restart_is_told(tmp_path: Path, capsys: Output) -> None:
         )
 
 
+def test_failures_without_a_known_cause_are_told(tmp_path: Path, capsys: Output) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        with pytest.raises(KvClientError):
+            client.member_remove(5)
+
+        def is_noted() -> bool:
+            answer = client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse)
+            return any(sample.failed for sample in answer.samples)
+
+        wait_for(is_noted, 4 * INTERVAL_S, "a sample has it")
+        assert run(["--endpoints", cluster.endpoints[0], "diagnose"]) == 0
+        assert "Nothing unusual" not in capsys.readouterr().out
+
+
 def test_a_refused_certificate_is_named_at_a_long_address(tmp_path: Path, capsys: Output) -> None:
     """The only voter has a learner of another authority. Its first leader is no change of leaders."""
     host, cluster = "127.100.100.100", Cluster("raftkv", tmp_path)
