@@ -111,7 +111,8 @@ class Story:
         return name_segment(builder.first, builder.last), builder.finish({})
 
     def take_snapshot(self) -> None:
-        name = f"app/etcd-snapshot-{self.second}.tar.gz{ENCRYPTED if self.key else ''}"
+        start = "etcd-snapshot" if self.second % 4 else "kept"  # an operator has renamed it
+        name = f"app/{start}-{self.second}.tar.gz{ENCRYPTED if self.key else ''}"
         self.store.objects[name] = b"".join(encryption.encrypt([b""], self.key, bytes(16)))
         self.store.places[name] = format_place(
             self.cluster, len(self.rows) + 1, len(self.rows) + 1, self.branch
@@ -229,7 +230,7 @@ class Story:
         self.store.objects[copy] = self.store.objects[f"app/upload-{self.second}.tar.gz"] = b""
         self.archive.drop_outdated(self.history, KEPT)
         assert copy in self.store.objects
-        kept = sorted(self.snapshots)[-KEPT:]
+        kept = sorted(name for name in self.snapshots if "/kept-" not in name)[-KEPT:]
         for one, left in zip(before, self.archive.list_continued(), strict=False):
             assert one.base.snapshot_id not in kept or one.last_revision == left.last_revision
 

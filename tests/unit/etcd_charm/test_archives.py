@@ -253,6 +253,14 @@ def test_a_renamed_snapshot_is_as_new_as_its_revision(store, name, revision, at)
 
 
 @pytest.mark.parametrize("name", RENAMED)
+def test_a_renamed_snapshot_comes_before_those_of_a_former_cluster(store, name):
+    store.objects[f"app/{name}"] = b""
+    store.places[f"app/{name}"] = format_place(2, 1000, 1000)
+    store.objects[f"app/changes/2/{name_segment(1001, 1010)}"] = make_segment(1001, 1010)
+    assert ArchiveStore(store, "app").choose(Point(0, 1005)).base.snapshot_id == f"app/{name}"
+
+
+@pytest.mark.parametrize("name", RENAMED)
 def test_a_snapshot_that_is_kept_for_good_keeps_no_changes_for_good(store, name):
     store.objects[f"app/{name}"] = b""
     store.places[f"app/{name}"] = format_place(1, 5, 5)

@@ -125,11 +125,7 @@ def _place_renamed(bases: Iterable[Base]) -> list[Base]:
     """Return snapshots in their order; one that was renamed goes where its revision belongs."""
     found: list[Base] = []
     for base in bases:
-        older = (
-            at
-            for at, one in enumerate(found)
-            if one.history == base.history and one.revision <= base.revision
-        )
+        older = (at for at, one in enumerate(found) if one.revision <= base.revision)
         at = len(found) if _is_dated(Path(base.snapshot_id)) else next(older, len(found))
         found.insert(at, base)
     return found
