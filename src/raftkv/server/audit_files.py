@@ -141,7 +141,10 @@ class AuditFiles:
                 # Of two that begin alike, the smaller one may be a part of the other.
                 place = _find_begin(path, status), status.st_size, status.st_mtime_ns
                 found.append((path == self._path, place, number, path))
-        return [(number, path) for _, _, number, path in sorted(found, reverse=True)]
+        files: dict[int, Path] = {}
+        for _, _, number, path in sorted(found, reverse=True):
+            files.setdefault(number, path)  # a link is a second name
+        return list(files.items())
 
 
 def _find_begin(path: Path, status: os.stat_result) -> bytes:

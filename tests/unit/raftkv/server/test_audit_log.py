@@ -48,6 +48,20 @@ def test_a_damaged_archive_gives_what_it_has_and_its_name(tmp_path: Path) -> Non
     assert found.lines == lines[: len(found.lines)]
 
 
+@pytest.mark.parametrize("link", [os.link, os.symlink])
+@pytest.mark.parametrize("name", ["audit.log", "audit.log.1"])
+def test_a_file_with_two_names_is_searched_once(tmp_path: Path, link: Any, name: str) -> None:
+    lines = [b'{"revision":%d,"method":"Put","key":"k"}' % number for number in (2, 1)]
+    (tmp_path / "audit.log").write_bytes(lines[0])
+    (tmp_path / "audit.log.1").write_bytes(lines[1])
+    link(tmp_path / name, tmp_path / "audit.log.evidence")
+    files = AuditFiles(str(tmp_path / "audit.log"))
+    pieces = [files.search((b"k", b""), 0, 0, 0)]
+    while (last := pieces[-1]).next_file_id and len(pieces) < 20:
+        pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
+    assert [line for piece in pieces for line in piece.lines] == lines
+
+
 def test_an_archive_of_another_kind_is_named(tmp_path: Path) -> None:
     (tmp_path / "audit.log.1.xz").write_bytes(b"\xfd7zXZ\0")
     found = AuditFiles(str(tmp_path / "audit.log")).search((b"k", b""), 0, 0, 0)
@@ -127,7 +141,7 @@ def test_a_rotation_at_any_moment_of_a_search_hides_no_line(
 
 @pytest.mark.parametrize("seed", range(20))
 def test_files_are_searched_by_the_times_of_their_lines(tmp_path: Path, seed: int) -> None:
-    """``raftkvctl audit`` stops once it has enough. A file that was unpacked or copied looks new."""
+    """``raftkvctl audit`` reads less once it has enough. A file that was unpacked or copied looks new."""
     rng = random.Random(seed)
     line = b'{"time":"2027-01-%02dT12:00:00.00%dZ","method":"Put","key":"k"}\n'
     days = [line % (20 - age, 1) + line % (20 - age, 2) for age in range(6)]
