@@ -15,6 +15,7 @@ from etcdwire.protobuf import Message, decode, encode
 from raftkv.api.access import Caller, dispatch
 from raftkv.api.audit.lines import AuditSink
 from raftkv.api.calls import BodyWriter, GatheredBody
+from raftkv.api.catch_ups import CatchUps
 from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Recheckable, Waiter
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import SimpleLogins
@@ -152,6 +153,7 @@ class OneMember:
         self.samples = None
         self.later: list[Callable[[], None]] = []
         self.turns = Turns(partial(self.call_later, 0), clock=count().__next__)  # one piece a turn
+        self.catch_ups = CatchUps(partial(self.call_later, 0), clock=count().__next__)
         self.aside: list[Callable[[], None]] = []
         self.holds_aside = False
         """Whether work for another thread waits until it is asked for."""

@@ -26,8 +26,8 @@ if __name__ == "__main__":
         chance = random.Random(int(os.environ["SHRUNKEN_LIMITS"]))
         choose_limits(chance, kept)
         held = chance.choice((5, 200, 500_000))  # in memory; what follows is in files
-        driver = import_module("raftkv.server.driver")
-        driver.RaftSettings = partial(driver.RaftSettings, hold_entries=held)
+        making = import_module("raftkv.server.new_replica")
+        making.RaftSettings = partial(making.RaftSettings, hold_entries=held)
     if "ROWS_IN_MEMORY" in os.environ and find_spec("raftkv.backend.limits"):  # not in a release
         limits = import_module("raftkv.backend.limits")
         limits.ROWS_IN_MEMORY = int(os.environ["ROWS_IN_MEMORY"])

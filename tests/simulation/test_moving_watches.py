@@ -229,6 +229,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Falling behind, and catching up in several slices, at once."""
     monkeypatch.setattr(api_limits, "WATCH_PENDING_BYTES", 600)
     monkeypatch.setattr(limits, "SLICE_ROWS", 7)
+    monkeypatch.setattr(limits, "INDEXED_ROWS", 15)
     monkeypatch.setattr(limits, "ANSWER_REVISIONS", 5)
 
 

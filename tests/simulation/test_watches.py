@@ -135,7 +135,8 @@ class World:
 
     def loop(self) -> None:
         self.host.run_later()
-        streams = [getattr(step, "__self__", None) for step in self.host.later]
+        steps = [*self.host.later, *self.host.catch_ups._steps]
+        streams = [getattr(step, "__self__", None) for step in steps]
         assert len(streams) == len(set(streams)), "a stream has two steps in one turn"
 
     def create(self, ahead: int = 3) -> None:
@@ -292,6 +293,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api_limits, "WATCH_PENDING_BYTES", 600)
     monkeypatch.setattr(api_limits, "FRAGMENT_BYTES", 200)
     monkeypatch.setattr(limits, "SLICE_ROWS", 7)
+    monkeypatch.setattr(limits, "INDEXED_ROWS", 15)
     monkeypatch.setattr(limits, "ANSWER_BYTES", 200)
 
 
@@ -319,7 +321,9 @@ def test_no_watch_misses_or_repeats_anything(first: int) -> None:
         World(first).run(STEPS // 5)
 
 
-def test_a_stream_that_fails_to_catch_up_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stream_that_fails_to_catch_up_is_ended(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     """Else its watches would be silent for ever."""
     world = World(0)
     world.change()
@@ -327,8 +331,8 @@ def test_a_stream_that_fails_to_catch_up_is_ended(monkeypatch: pytest.MonkeyPatc
     watch = WatchStream(world.host, stream, Caller())  # type: ignore[arg-type]
     watch.receive(encode(m.WatchRequest(m.WatchCreateRequest(b"a", start_revision=1))))
     monkeypatch.setattr(cohort.Cohort, "read_slice", lambda *_: 1 // 0)
-    with pytest.raises(ZeroDivisionError):
-        world.loop()
+    world.loop()
+    assert "ZeroDivisionError" in caplog.text
     assert stream.error is not None
 
 

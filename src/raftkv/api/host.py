@@ -13,6 +13,7 @@ from etcdwire.hot import HeaderEncoder
 from etcdwire.own_services.samples import MemberSample
 from etcdwire.protobuf import REQUEST_FIELDS_MAX
 from raftkv.api.audit.lines import AuditSink
+from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
 from raftkv.api.measures.figures import Figures
 from raftkv.api.turns import Turns
@@ -195,6 +196,7 @@ class Host(Protocol):
     """None when no audit log is kept in a file."""
     samples: Samples | None
     turns: Turns
+    catch_ups: CatchUps
     freshness: Freshness
 
     @property

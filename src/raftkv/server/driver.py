@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import random
 import secrets
 import ssl
 import time
@@ -23,6 +22,7 @@ from etcdwire.hot import HeaderEncoder
 from raftkv.api import host
 from raftkv.api.audit.calls import AuditedExpiry
 from raftkv.api.audit.lines import AuditSink
+from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
 from raftkv.api.host import Limits, Logins, Recheckable, SnapshotSource, Waiter
 from raftkv.api.known_passwords import KnownPasswords
@@ -32,7 +32,6 @@ from raftkv.api.services import new_method_counters
 from raftkv.api.turns import Turns
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.log.errors import StorageError as LogError
-from raftkv.raft.settings import RaftSettings
 from raftkv.replica.booting import find_known_ms
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
@@ -51,7 +50,6 @@ from raftkv.replica.inputs import (
 from raftkv.replica.leases import LeaseAsks, LeaseQuestion
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
-from raftkv.replica.step import Replica
 from raftkv.replica.views import FollowerProgress
 from raftkv.server.answers import (
     notify_answered,
@@ -71,6 +69,7 @@ from raftkv.server.disks.threads import LogThread
 from raftkv.server.failures import notify_failed
 from raftkv.server.following.part import Following
 from raftkv.server.held_writes import HeldWrites
+from raftkv.server.new_replica import make_replica
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThread
 from raftkv.server.process.notify import Watchdog
@@ -135,11 +134,12 @@ class Driver:
         self.audit_search: host.AuditSearch | None = None
         self.samples: host.Samples | None = None
         self.turns = Turns(loop.call_soon)
+        self.catch_ups = CatchUps(loop.call_soon)
         self.freshness = Freshness(self.read)
         self._background = BackgroundThread(loop)
         self.stop = stop
         """(reason, exit code): ends the process."""
-        self.replica = replica = _make_replica(config, opened)
+        self.replica = replica = make_replica(config, opened)
         if config.follow.endpoints:
             self.expect_standby()
         self._level = self.replica.membership.level
@@ -686,14 +686,3 @@ class Driver:
         waiter = OwnWaiter(done)
         self.transfer_leadership(max(ready)[1], waiter)
         self.loop.call_later(self.config.election_ms / 1000, waiter.finish)
-
-
-def _make_replica(config: Config, opened: Opened) -> Replica:
-    settings = RaftSettings(
-        election_ticks=config.election_ticks,
-        retain_entries=min(config.snapshot_count, 5000),
-        newcomer_ticks=config.newcomer_timeout_s * 1000 // config.heartbeat_ms,
-        guards_quorum=config.strict_reconfig,
-    )
-    seed = random.SystemRandom().getrandbits(64)
-    return Replica(settings, opened.boot, opened.machine, seed, config.election_ms)

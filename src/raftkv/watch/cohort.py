@@ -66,7 +66,7 @@ class Cohort:
         A watch of quiet keys resumes at a revision of long ago, and thousands do so at once when a member
         is lost. The index spares them the history, unless that is the shorter way.
         """
-        rows_max = min(limits.SLICE_ROWS, kv.revision - self.next_revision)
+        rows_max = min(limits.INDEXED_ROWS, kv.revision - self.next_revision)
         if rows_max > 0 and not self._is_wide:
             key, end = bounds_of(self.interest.key, self.interest.range_end)
             found = [one[1] for one in islice(kv.versions_from(key, ROW_END, end), rows_max)]

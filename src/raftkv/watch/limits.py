@@ -7,6 +7,8 @@ ANSWER_REVISIONS = 1000
 SLICE_ROWS = 500
 SLICE_BYTES = 1 << 20
 """Rows of history read at once: a few milliseconds."""
+INDEXED_ROWS = 5000
+"""A range with fewer rows is looked up in the index instead, which takes about as long."""
 PIECE_BYTES = 12 << 10
 """Of a feed; with the revision that reaches it, usually less than a frame of HTTP/2."""
 FEED_BYTES = 4 << 20

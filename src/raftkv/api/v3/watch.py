@@ -394,25 +394,26 @@ class WatchStream:
         self._places[watcher.watch_id] = place
         if not self._scheduled:
             self._scheduled = True
-            self._host.call_later(0, self._catch_up)
+            self._line_up()
 
-    def _catch_up(self) -> None:
+    def _line_up(self) -> None:
+        self._host.catch_ups.add(self._catch_up)
+
+    def _catch_up(self) -> bool:
         """Read on for the first cohort; the next one's turn comes with its answer."""
         if not self._stream.is_open or not self._cohorts:
             self._scheduled = False
-            return
-        delay_s = 0.0
+            return False
         if self._stream.pending_bytes() > limits.WATCH_PENDING_BYTES // 2:
-            delay_s = CATCH_UP_RETRY_S
-        else:
-            try:
-                self._advance(next(iter(self._cohorts.values())))
-            except Exception:  # our bug: the client begins anew, or it would wait for ever
-                self._stream.finish(_FAILED)
-                raise
+            self._host.call_later(CATCH_UP_RETRY_S, self._line_up)
+            return False
+        try:
+            self._advance(next(iter(self._cohorts.values())))
+        except Exception:  # our bug: the client begins anew, or it would wait for ever
+            self._stream.finish(_FAILED)
+            raise
         self._scheduled = bool(self._cohorts)  # only now: a stream has one step in a turn
-        if self._scheduled:
-            self._host.call_later(delay_s, self._catch_up)
+        return self._scheduled
 
     def _advance(self, cohort: Cohort) -> None:
         machine = self._host.machine

@@ -1,0 +1,22 @@
+"""The replica of a member that starts, by its flags and its files."""
+
+from __future__ import annotations
+
+import random
+
+from raftkv.raft.settings import RaftSettings
+from raftkv.replica.step import Replica
+from raftkv.server.disks.data_dir import Opened
+from raftkv.server.settings.config import Config
+
+
+def make_replica(config: Config, opened: Opened) -> Replica:
+    """A replica that goes on from what the disk has."""
+    settings = RaftSettings(
+        election_ticks=config.election_ticks,
+        retain_entries=min(config.snapshot_count, 5000),
+        newcomer_ticks=config.newcomer_timeout_s * 1000 // config.heartbeat_ms,
+        guards_quorum=config.strict_reconfig,
+    )
+    seed = random.SystemRandom().getrandbits(64)
+    return Replica(settings, opened.boot, opened.machine, seed, config.election_ms)
