@@ -109,8 +109,7 @@ class Driver:
         known_ms = max(opened.machine.known_ms, find_known_ms(opened.boot))
         self._clock = SteadyClock(known_ms=known_ms)
         self.loop = loop
-        self.cluster_id = opened.cluster_id
-        self.member_id = opened.member_id
+        self.cluster_id, self.member_id = opened.cluster_id, opened.member_id
         self.name, self.advertised_urls = config.name, tuple(config.advertise_client)
         self.enable_v2, self.enable_gateway = config.enable_v2, config.enable_gateway
         self.range_cache = RangeCache()
@@ -133,8 +132,7 @@ class Driver:
         self.audit: AuditSink | None = None
         self.audit_search: host.AuditSearch | None = None
         self.samples: host.Samples | None = None
-        self.turns = Turns(loop.call_soon)
-        self.catch_ups = CatchUps(loop.call_soon)
+        self.turns, self.catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
         self.freshness = Freshness(self.read)
         self._background = BackgroundThread(loop)
         self.stop = stop
