@@ -8,14 +8,16 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, Protocol
 
-from etcdwire.changes.rows import revision_of
+from etcdwire.changes.rows import key_of, lease_of, revision_of
 from etcdwire.data_classes import changeable
+from etcdwire.protobuf import DecodeError
 from raftkv.auth.v2_state import V2Auth, is_v2_row
 from raftkv.backend import schema
 from raftkv.backend.environment import RowWrite
 from raftkv.backend.schema import Table
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
+from raftkv.lease.lessor import TTL_MAX_S
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.replay import Continuation, follow, merge_leases
 from raftkv.snapshot.source import database_bytes
@@ -75,7 +77,8 @@ def import_file(
         with Database(path, database_bytes(path)) as database:
             if form.KEY not in database.bucket_names():
                 raise DamagedDatabaseError(f"{path}: no bucket 'key': not a snapshot of etcd")
-            rows = _rows(database, found, continuation)
+            leased: dict[bytes, int] = {}
+            rows = _rows(database, found, continuation, leased)
             while some := list(islice(rows, _SLICE)):
                 environment.append_rows(Table.ROWS, some)
                 tell(found.rows_count)
@@ -83,7 +86,8 @@ def import_file(
             _write_sliced(environment, _v2_rows(database))
             _write_sliced(environment, _auth_rows(database))
             _write_sliced(environment, _v2_auth_rows(database))
-            _write_sliced(environment, _lease_rows(merge_leases(database, continuation)))
+            leases = merge_leases(database, continuation)
+            _write_sliced(environment, _lease_rows(leases, leased.values()))
             own = dict(database.rows(form.OWN))
     except form.ForeignRowError as error:
         raise DamagedDatabaseError(f"{path}: {error}") from None
@@ -128,22 +132,41 @@ def _write_sliced(environment: RowWriter, rows: Iterator[RowWrite]) -> None:
 
 
 def _rows(
-    database: Database, found: Restored, continuation: Continuation | None
+    database: Database,
+    found: Restored,
+    continuation: Continuation | None,
+    leased: dict[bytes, int],
 ) -> Iterator[tuple[bytes, bytes]]:
-    """All rows of the v3 key space in order, as our backend has them."""
+    """All rows of the v3 key space in order, as our backend has them.
+
+    ``leased`` gets the lease of each key that has one at the end.
+    """
     row_id = row = b""
     for key, value in database.rows(form.KEY):
         row_id, row = form.import_row(key, value)
         found.rows_count += 1
+        _note_lease(leased, row)
         yield row_id, row
     number = int.from_bytes(row_id, "big")
     if continuation:
         changes = follow(database, (number, row), continuation)
         for number, change in changes:
             found.rows_count += 1
+            _note_lease(leased, change)
             yield number.to_bytes(8, "big"), change
     if number:
         found.revision = revision_of((number, row))
+
+
+def _note_lease(leased: dict[bytes, int], row: bytes) -> None:
+    try:
+        lease_id = lease_of(row)
+    except DecodeError as error:
+        raise form.ForeignRowError(f"a key cannot be read: {error}") from None
+    if lease_id:
+        leased[key_of(row)] = lease_id
+    elif leased:
+        leased.pop(key_of(row), None)
 
 
 def _read_meta(database: Database, found: Restored) -> None:
@@ -179,8 +202,16 @@ def _v2_auth_rows(database: Database) -> Iterator[RowWrite]:
         yield Table.AUTH, key, row
 
 
-def _lease_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[RowWrite]:
+def _lease_rows(rows: Iterable[tuple[bytes, bytes]], named: Iterable[int]) -> Iterator[RowWrite]:
+    """The snapshot's leases, and one without an end for each that only keys name.
+
+    etcd keeps such keys for ever. If their lease could be granted again, only the members that start
+    afterwards would hang them on it.
+    """
     lessor = form.import_leases(row for _, row in rows)
+    for lease_id in named:
+        if lease_id not in lessor.leases:
+            lessor.grant(lease_id, TTL_MAX_S)
     for lease_id, row in lessor.writes.items():
         yield Table.LEASES, lease_id.to_bytes(8, "big", signed=True), row
 
