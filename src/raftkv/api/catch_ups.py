@@ -1,4 +1,4 @@
-"""Scheduling of watch streams that read history: thousands do when a member is lost.
+"""Scheduling of watch streams and hashes that read history: thousands do when a member is lost.
 
 Each takes one step in a turn of the event loop while the time suffices. Beyond that, half of the time
 goes to those that came first. Equal shares could be less than what is written meanwhile, and then none
@@ -21,7 +21,7 @@ _LOG: Final = logging.getLogger("raftkv.turns")
 
 
 class CatchUps:
-    """The streams of one member that are behind."""
+    """The streams of one member that are behind, and its hashes under way."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class CatchUps:
             try:
                 goes_on = step()
             except Exception:  # noqa: BLE001 - our bug: one stream ends, the rest goes on
-                _LOG.exception("a watch failed to catch up")
+                _LOG.exception("reading history failed")
                 goes_on = False
             if not goes_on:
                 del self._steps[step]

@@ -10,7 +10,16 @@ from etcdwire import errors
 from etcdwire import messages as m
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode_request, encode
-from raftkv.api.calls import AlteredCall, Call, LongCall, confirm_rights, note_done, propose, read
+from raftkv.api.calls import (
+    AlteredCall,
+    Call,
+    LongCall,
+    confirm_rights,
+    is_unidentified,
+    note_done,
+    propose,
+    read,
+)
 from raftkv.api.host import Host, error_of
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION, STORAGE_VERSION
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
@@ -124,12 +133,13 @@ def hash_kv(host: Host, call: Call, data: bytes) -> None:
     store = host.machine.kv
     store.check_revision(request.revision)
     work = KeyValueHash(store, request.revision)
-    _hash_slice(host, LongCall(call), data, work)
+    host.catch_ups.add(partial(_hash_slice, host, LongCall(call), data, work))
 
 
-def _hash_slice(host: Host, call: LongCall, data: bytes, work: KeyValueHash) -> None:
+def _hash_slice(host: Host, call: LongCall, data: bytes, work: KeyValueHash) -> bool:
+    """Hash some rows; whether more follow."""
     if not call.is_open:
-        return
+        return False
     try:
         if not work.is_of(host.machine.kv):  # a snapshot took its place
             hash_kv(host, call.end(), data)
@@ -137,11 +147,16 @@ def _hash_slice(host: Host, call: LongCall, data: bytes, work: KeyValueHash) -> 
             header = _header(host)
             # etcd says -1 before the first compaction
             compacted = work.compact_revision or -1
-            call.end().ok(encode(m.HashKVResponse(header, work.value, compacted, work.revision)))
+            ended = call.end()
+            if is_unidentified(host, ended):
+                ended.fail(errors.AUTH_OLD_REVISION)
+            else:
+                ended.ok(encode(m.HashKVResponse(header, work.value, compacted, work.revision)))
         else:
-            host.call_later(0, partial(_hash_slice, host, call, data, work))
+            return True
     except errors.ApiError as error:
         call.fail(error)
+    return False
 
 
 def hash_backend(host: Host, call: Call, data: bytes) -> None:

@@ -74,4 +74,4 @@ def test_a_step_that_fails_ends_alone(caplog: pytest.LogCaptureFixture) -> None:
     loop.turn()
     loop.turn()
     assert not loop.behind
-    assert caplog.text.count("failed to catch up") == 1
+    assert caplog.text.count("reading history failed") == 1

@@ -6,7 +6,6 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.errors import NO_SPACE, Code
-from etcdwire.protobuf import decode
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION
 from raftkv.store import limits
 from raftkv.store.large import LargeStore
@@ -70,12 +69,23 @@ def test_a_hash_goes_on_when_the_index_moves_into_the_files(
     member = OneMember()
     for number in range(9):
         member.must("Put", m.PutRequest(b"%d" % number, b"v"), m.PutResponse)
-    expected = member.must("HashKV", m.HashKVRequest(), m.HashKVResponse)
+    expected = member.call("HashKV", m.HashKVRequest())
+    member.deliver()
     monkeypatch.setattr(limits, "HASH_SLICE_ROWS", 2)
     answer = member.call("HashKV", m.HashKVRequest())
+    member.run_later()
     assert answer.body is None
     member.machine.kv = LargeStore.continuing(member.machine.kv, DictRows())
     while member.later:
         member.run_later()
     assert answer.body is not None
-    assert decode(m.HashKVResponse, answer.body) == expected
+    assert answer.body == expected.body
+
+
+def test_many_hashes_share_the_time_of_a_turn() -> None:
+    member = OneMember()  # its turns have time for two steps
+    answers = [member.call("HashKV", m.HashKVRequest()) for _ in range(10)]
+    member.run_later()
+    assert sum(answer.body is not None for answer in answers) == 2
+    member.deliver()
+    assert all(answer.body is not None for answer in answers)
