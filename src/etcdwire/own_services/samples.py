@@ -82,6 +82,8 @@ class MemberSample(Message):
     """1 more than the share in which a thread could run and had no core; 0 if unknown."""
     writes: int = of(31, "int64")
     """Revisions that were made, of both versions."""
+    commit_wait_us: int = of(32, "int64")
+    """How long rows had waited for a commit of the store at the end, while none ended."""
 
 
 @changeable

@@ -16,6 +16,7 @@ from etcdwire.own_services.standby import StandbyStatusResponse
 
 SLOW_SYNC_US: Final = 50_000
 LONG_SYNC_US: Final = 500_000
+HUNG_COMMIT_US: Final = 10_000_000
 LATE_US: Final = 200_000
 SLOW_TRIP_US: Final = 50_000
 LONG_TRIP_US: Final = 200_000
@@ -484,6 +485,10 @@ def _look(
         yield DISK_SLOW, "", text, sample.sync_longest_us
     found = list(_look_at_processor(sample, former, seconds))
     yield from found
+    # The store's thread falls behind a busy event loop, too.
+    if sample.commit_wait_us >= HUNG_COMMIT_US and not (found or is_explained):
+        text = f"a commit of the store had not ended after {sample.commit_wait_us / 1e6:.0f} s"
+        yield DISK_SLOW, "", text, sample.commit_wait_us
     if not found and not is_explained and sample.memory_waiting < MEMORY_WAITING:
         yield from _look_at_lateness(sample)
 

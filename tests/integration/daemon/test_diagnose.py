@@ -198,6 +198,25 @@ def test_a_disk_that_hangs_is_named_while_it_does(tmp_path: Path, capsys: Output
             wait_for(is_named, 6 * INTERVAL_S, "the disk is named")
 
 
+@pytest.mark.skipif(shutil.which("strace") is None, reason="no strace here")
+def test_a_member_that_is_stopped_within_a_sync_has_no_slow_disk(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        member, log = cluster.members[0], tmp_path / "strace.log"
+        assert member.process is not None
+        url, waking = member.client_url, (member.process.send_signal, (signal.SIGCONT,))
+        cluster.settle_level()
+        cluster.wait_published()
+        wait_for(lambda: samples_count(url), 4 * INTERVAL_S, "all syncs of the start have ended")
+        with syncs_with("signal=SIGSTOP:when=1", member, log):
+            threading.Timer(3, *waking).start()
+            client.put("k", "1")
+        member.process.send_signal(signal.SIGCONT)  # the store's first sync has stopped it, too
+        count = samples_count(url)
+        wait_for(lambda: samples_count(url) > count, 4 * INTERVAL_S, "a sample has it")
+        samples = client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse).samples
+        assert max(one.sync_longest_us for one in samples) < max(one.lag_us for one in samples) / 2
+
+
 @contextmanager
 def slow_disk(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
     member = cluster.members[leader]

@@ -15,6 +15,7 @@ from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.server.samples.ring import SampleRing, pack
+from raftkvctl.__main__ import run
 from raftkvctl.cluster.diagnosing import END_MS, _as_json, _clock, find_span, list_known
 from raftkvctl.cluster.diagnosis import (
     BEHIND,
@@ -75,6 +76,9 @@ CASES = {
     "slow disk of a busy machine": ({"sync_mean_us": 150_000, "syncs": 20, "lag_us": 160_000,
                                      "sync_longest_us": 200_000, "cpu_waiting": 800,
                                      "core_wait": 200}, "the disk of m1 was slow"),
+    "hung store": ({"commit_wait_us": 12_000_000}, "the disk of m1 was slow"),
+    "store behind a busy loop": ({"commit_wait_us": 12_000_000, "cpu_own": 990},
+                                 "clients kept m1 busy"),
     "slow link": ({"peers": [PeerSample(2, 90_000, 400_000), PeerSample(3, 500, 2000)]},
                   "the network between m1 and m2 was slow or lost packets"),
     "lost packets": ({"peers": [PeerSample(2, 9000, 230_000), PeerSample(3, 500, 2000)]},
@@ -379,3 +383,11 @@ def test_a_handing_over_is_told_while_it_lasts() -> None:
     part = StandbyStatusResponse(phase="handing-over", other="https://standby:2379")
     (problem,) = look_at_part([MemberHistory("m1", 1, part=part)], 0)
     assert "takes no writes" in problem.title
+
+
+def test_failures_without_a_known_cause_are_told(monkeypatch, capsys) -> None:
+    members = cluster(failed=2)
+    monkeypatch.setattr("raftkvctl.cluster.diagnosing._read", lambda _: (members, []))
+    monkeypatch.setattr(time, "time", lambda: members[0].samples[-1].ended_ms / 1000)
+    assert run(["diagnose"]) == 0
+    assert capsys.readouterr().out.startswith("No cause is known, but 8 writes")

@@ -22,6 +22,7 @@ from raftkv.api.measures.figures import Histogram
 from raftkv.replica.views import ReplicaViews
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
 from raftkv.server.samples.ring import SampleRing, pack
+from raftkv.server.samples.standstills import Standstills
 from raftkv.server.samples.times import RevisionTimes
 from raftkv.server.sockets.accepting import AcceptFigures
 
@@ -91,12 +92,16 @@ class Recorder:
         self._collecting_since_s = 0.0
         self._collection_s = 0.0
         self._open_sync = OpenSync()
+        self._open_commit = OpenSync()
+        """The same for rows that were handed to the store's thread, and its commits."""
+        self._standstills = Standstills()
         self._former = _Counts(host)
 
     def start(self) -> None:
         """Begin."""
         gc.callbacks.append(self._note_collection)
         self._writer.start()
+        self._standstills.start()
         self._due_s = time.monotonic() + LOOK_S
         self._host.call_later(LOOK_S, self._look)
         if self._times is not None:
@@ -106,6 +111,7 @@ class Recorder:
         """Take no more."""
         gc.callbacks.remove(self._note_collection)
         self._to_write.put(None)
+        self._standstills.stop()
 
     @property
     def is_just_started(self) -> bool:
@@ -147,16 +153,15 @@ class Recorder:
         now_s = time.monotonic()
         self._lag_s = max(self._lag_s, now_s - self._due_s)
         self._note_second(time.time())
-        host = self._host
-        waited_s = self._open_sync.look(
-            now_s,
-            host.replica.last_index,
-            host.figures.log_sync.count,
-            is_disk_full=host.is_disk_full,
+        host, figures = self._host, self._host.figures
+        sync_s = self._open_sync.look(
+            now_s, host.replica.last_index, figures.log_sync.count, is_disk_full=host.is_disk_full
         )
+        rows, commits = figures.puts + figures.deletes, figures.backend_commit.count
+        commit_s = self._open_commit.look(now_s, rows, commits, is_disk_full=host.is_disk_full)
         if now_s - self._taken_s >= self._interval_s:
             sample = self._take(now_s)
-            sample.sync_longest_us = max(sample.sync_longest_us, int(waited_s * 1e6))
+            note_disks(sample, sync_s, commit_s, self._standstills.take_longest_s())
             self._recent.append(sample)
             if self._ring is not None:
                 self._to_write.put(partial(self._ring.write, sample.ended_ms, pack(sample)))
@@ -248,6 +253,15 @@ class Recorder:
             longest_us = _take_peak_us(peer.round_trip) if peer is not None else 0
             found.append(PeerSample(member_id, mean_us, longest_us, trouble))
         return found
+
+
+def note_disks(sample: MemberSample, sync_s: float, commit_s: float, still_s: float) -> None:
+    """Add how long a sync and a commit are open, and leave out what a standstill has made long."""
+    if sample.sync_longest_us <= still_s * 1e6:
+        rest_us = max(sample.sync_mean_us * sample.syncs - sample.sync_longest_us, 0)
+        sample.sync_mean_us = sample.sync_longest_us = rest_us // max(sample.syncs - 1, 1)
+    sample.sync_longest_us = max(sample.sync_longest_us, int((sync_s - still_s) * 1e6))
+    sample.commit_wait_us = max(int((commit_s - still_s) * 1e6), 0)
 
 
 def shorten_trouble(text: str) -> str:

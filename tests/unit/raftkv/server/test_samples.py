@@ -12,8 +12,9 @@ import pytest
 from etcdwire import protobuf
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
-from raftkv.server.samples.recorder import TROUBLE_CHARS, OpenSync, shorten_trouble
+from raftkv.server.samples.recorder import TROUBLE_CHARS, OpenSync, note_disks, shorten_trouble
 from raftkv.server.samples.ring import DAY_MS, SLOT_BYTES, SampleRing, pack, unpack
+from raftkv.server.samples.standstills import BEAT_S, Standstills
 
 STEP_MS = 60_000
 
@@ -127,3 +128,40 @@ def test_a_sync_that_does_not_end_is_measured() -> None:
     sync = OpenSync()
     for now_s, (last_index, syncs, is_full, waited_s) in enumerate(looks):
         assert sync.look(now_s, last_index, syncs, is_disk_full=is_full) == waited_s, now_s
+
+
+@pytest.mark.parametrize("wakes_first", [True, False])
+def test_a_standstill_counts_for_two_samples_whichever_thread_wakes_first(wakes_first) -> None:
+    times = [0.0]
+    standstills = Standstills(lambda: times[-1])
+    found = []
+    for silence_s in (BEAT_S, 3.0, BEAT_S, BEAT_S):
+        times.append(times[-1] + silence_s)
+        if wakes_first:
+            standstills.beat()
+        found.append(standstills.take_longest_s())
+        standstills.beat()
+    assert found == [0, 3 + BEAT_S, 3 + BEAT_S, 0]
+
+
+@pytest.mark.parametrize(
+    ("syncs_ms", "open_s", "still_s", "noted_ms"),
+    [
+        ([1, 1, 2998], 0, 0, (1000, 2998, 0)),
+        ([1, 1, 2998], 0, 3, (1, 1, 0)),
+        ([2998], 0, 3, (0, 0, 0)),
+        ([], 3, 3, (0, 0, 0)),
+        ([1, 1, 8998], 0, 3, (3000, 8998, 0)),  # longer than the standstill
+        ([300, 300, 3000], 0, 3, (300, 300, 0)),  # slow besides
+        ([], 20, 3, (0, 17_000, 17_000)),
+    ],
+)
+def test_a_standstill_makes_no_disk_slow(syncs_ms, open_s, still_s, noted_ms) -> None:
+    sample = MemberSample(
+        syncs=len(syncs_ms),
+        sync_mean_us=1000 * sum(syncs_ms) // max(len(syncs_ms), 1),
+        sync_longest_us=1000 * max(syncs_ms, default=0),
+    )
+    note_disks(sample, open_s, open_s, still_s)
+    noted_us = sample.sync_mean_us, sample.sync_longest_us, sample.commit_wait_us
+    assert noted_us == tuple(1000 * ms for ms in noted_ms)
