@@ -12,12 +12,15 @@ from raftkv.server.chores import OwnWaiter
 
 _ROUTINE: Final = OwnWaiter, AuditedExpiry
 """The member proposes these again by itself, and no client waits for them."""
+_ANSWERS: Final = Rejection.INVALID_CHANGE, Rejection.TRANSFER_FAILED
+"""Neither a write nor a read has failed. A learner's promotion is refused until it has caught up."""
 
 
 def notify_failed(rejection: Rejected, figures: Figures) -> None:
     """Tell the waiters that there is no result, and count them."""
+    waiters = () if rejection.reason in _ANSWERS else rejection.waiters
     if rejection.is_proposal:
-        figures.proposals_failed += sum(not isinstance(one, _ROUTINE) for one in rejection.waiters)
-    elif rejection.reason is not Rejection.TRANSFER_FAILED:
-        figures.reads_failed += len(rejection.waiters)
+        figures.proposals_failed += sum(not isinstance(one, _ROUTINE) for one in waiters)
+    else:
+        figures.reads_failed += len(waiters)
     notify_rejected(rejection)

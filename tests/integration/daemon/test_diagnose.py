@@ -86,18 +86,11 @@ def test_a_restart_is_told(tmp_path: Path, capsys: Output) -> None:
         )
 
 
-def test_failures_without_a_known_cause_are_told(tmp_path: Path, capsys: Output) -> None:
+def test_a_refused_change_of_members_is_no_failed_write(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
         with pytest.raises(KvClientError):
             client.member_remove(5)
-
-        def is_noted() -> bool:
-            answer = client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse)
-            return any(sample.failed for sample in answer.samples)
-
-        wait_for(is_noted, 4 * INTERVAL_S, "a sample has it")
-        assert run(["--endpoints", cluster.endpoints[0], "diagnose"]) == 0
-        assert "Nothing unusual" not in capsys.readouterr().out
+        assert not cluster.members[0].read_metric("etcd_server_proposals_failed_total")
 
 
 def test_a_refused_certificate_is_named_at_a_long_address(tmp_path: Path, capsys: Output) -> None:
