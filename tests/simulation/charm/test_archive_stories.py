@@ -303,6 +303,14 @@ class Story:
         except (ArchiveError, NeedsOperator):
             return None
 
+    def check_present(self) -> None:
+        """Whatever came before: a new snapshot and its changes give the times after it."""
+        for step in (self.take_snapshot, self.write, self.write):
+            self.tick()
+            step()
+        if self.is_clock_right:
+            assert self.restore_to(Point(self.second)) == self.had[self.second]
+
     def draw_point(self) -> Point:
         """Times are asked for only where the clocks were right."""
         second = self.rng.choice((0, self.rng.choice(list(self.had)))) * self.is_clock_right
@@ -354,6 +362,7 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
             story.check(found, tmp_path / str(number))
             story.check_loss(found, tmp_path / f"lost-{number}")
         story.check_key(found)
+    story.check_present()
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -12,11 +12,11 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
-from etcd_charm.cluster.interfaces.buckets import Bucket, format_place, list_outdated
+from etcd_charm.cluster.interfaces.buckets import Bucket, find_folder, format_place, list_outdated
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
-from etcd_charm.workload.archives.choice import Point
+from etcd_charm.workload.archives.choice import Point, Present
 from etcd_charm.workload.archives.service import replay
 from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
@@ -258,6 +258,28 @@ def test_a_renamed_snapshot_comes_before_those_of_a_former_cluster(store, name):
     store.places[f"app/{name}"] = format_place(2, 1000, 1000)
     store.objects[f"app/changes/2/{name_segment(1001, 1010)}"] = make_segment(1001, 1010)
     assert ArchiveStore(store, "app").choose(Point(0, 1005)).base.snapshot_id == f"app/{name}"
+
+
+@pytest.mark.parametrize("name", [*RENAMED, "etcd-snapshot-0.tar.gz"])
+def test_the_present_cluster_comes_first_whatever_its_names_and_revisions(store, name):
+    """With the engine etcd a restore may lower them; and a clock may have been ahead."""
+    store.objects[f"app/{name}"] = b""
+    store.places[f"app/{name}"] = format_place(2, 3, 3)
+    store.objects[f"app/changes/2/{name_segment(4, 90)}"] = make_segment(4, 90, 2)
+    present = Present("", "2", reuses_revisions=True)
+    chosen = ArchiveStore(store, "app").choose(Point(NOON + 50), present=present)
+    assert chosen.base.snapshot_id == f"app/{name}"
+
+
+@pytest.mark.parametrize("name", ["app/saved/for-good.tar.gz", "app/scheduled/a/b/x.tar.gz"])
+def test_a_snapshot_in_another_folder_finds_the_changes_by_its_id(store, name):
+    """``restorable`` and refusals name such an id."""
+    store.objects[name] = b""
+    store.places[name] = format_place(1, 15, 15)
+    found = ArchiveStore(store, find_folder(name)).choose(Point(0, 20, name))
+    assert (found.base.snapshot_id, found.last_revision) == (name, 30)
+    store.objects[f"{find_folder(name)}/changes/1/{name_segment(11, 20)}"] = make_segment(11, 20)
+    assert ArchiveStore(store, find_folder(name)).choose(Point(0, 20, name)).last_revision == 20
 
 
 @pytest.mark.parametrize("name", RENAMED)

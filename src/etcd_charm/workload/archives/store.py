@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import cached_property
 from itertools import takewhile
 from pathlib import Path
 from typing import IO, Final
@@ -143,8 +144,16 @@ class ArchiveStore:
         self._opened: set[str] = set()
         """Objects that are known to have the key."""
 
+    @cached_property
+    def _changes(self) -> str:
+        """Their folder. For a snapshot that was put below its application's, it is further up."""
+        folder = self._folder
+        while "/" in folder and not self._objects.list_names(f"{folder}/{CHANGES}"):
+            folder = folder.rpartition("/")[0]
+        return f"{folder}/{CHANGES}"
+
     def _name(self, history: str) -> str:
-        return f"{self._folder}/{CHANGES}/{history}"
+        return f"{self._changes}/{history}"
 
     def put(self, history: str, name: str, data: bytes) -> None:
         """Copy a segment of a history there, encrypted where there is a key.
@@ -190,7 +199,7 @@ class ArchiveStore:
 
     def _list_folders(self) -> Folders:
         folders: Folders = {}
-        for name in self._objects.list_names(f"{self._folder}/{CHANGES}"):
+        for name in self._objects.list_names(self._changes):
             history, _, file = name.partition("/")
             if parse_history(history) is None:  # somebody's copy, for instance
                 continue
@@ -241,6 +250,8 @@ class ArchiveStore:
         changes are kept.
         """
         bases, folders = self._list_bases(max(kept, LOOKED_AT), snapshot_id)
+        # Neither names nor revisions say for sure which cluster is the later one.
+        bases.sort(key=lambda base: present.is_after(base.history))
         for base in bases:
             if present.branch and (own := parse_history(base.history)):
                 folders.setdefault(name_history(int(own.cluster, 16), present.branch), {})
