@@ -228,7 +228,10 @@ class Story:
         end = ENDS_OF_COPIES[self.second % len(ENDS_OF_COPIES)]
         copy = f"app/changes/{self.history}{end}/{name_segment(2, 2)}"  # an operator's
         self.store.objects[copy] = self.store.objects[f"app/upload-{self.second}.tar.gz"] = b""
+        twins = [name.replace("/", "/scheduled/") for name in sorted(self.snapshots)[:KEPT]]
+        self.store.objects |= dict.fromkeys(twins, b"")
         self.archive.drop_outdated(self.history, KEPT)
+        self.store.remove(twins)
         assert copy in self.store.objects
         kept = sorted(name for name in self.snapshots if "/kept-" not in name)[-KEPT:]
         for one, left in zip(before, self.archive.list_continued(), strict=False):

@@ -291,6 +291,17 @@ def test_a_snapshot_that_is_kept_for_good_keeps_no_changes_for_good(store, name)
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
 
 
+@pytest.mark.parametrize("folder", ["scheduled", "saved"])
+@pytest.mark.parametrize("place", ["", format_place(1, 20, 22)])
+def test_a_copy_takes_no_snapshot_s_changes_away(store, folder, place):
+    """Not every tool copies what an object says of itself."""
+    copy = f"app/{folder}/etcd-snapshot-2.tar.gz"
+    store.objects[copy], store.places[copy] = b"", place
+    archive = ArchiveStore(store, "app")
+    archive.drop_outdated("1", 3)
+    assert Span(1, 10) in archive.list_segments("1")
+
+
 def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
     class ClosedStore(FakeStore):
         def read_place(self, snapshot_id):

@@ -221,7 +221,9 @@ class ArchiveStore:
         """
         listed = list(self._objects.list_snapshots(self._folder))
         listed.sort(key=lambda entry: not _is_dated(entry.path))
-        newest = {*listed[:count], *list(filter(self._is_own, listed))[:count]}
+        own = list(filter(self._is_own, listed))
+        names = list(dict.fromkeys(one.path.name for one in own))[:count]  # a copy counts no more
+        newest = {*listed[:count], *(one for one in own if one.path.name in names)}
         entries = [one for one in listed if one in newest or str(one.path) == snapshot_id]
         places = [(entry, self._read_place(entry, snapshot_id)) for entry in entries]
         folders = self._list_folders()
