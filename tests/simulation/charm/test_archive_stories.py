@@ -5,6 +5,7 @@ A seed is one story of a bucket. Each value is written once, so a mix of two his
 
 import random
 import shutil
+import time
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -112,7 +113,8 @@ class Story:
 
     def take_snapshot(self) -> None:
         start = "etcd-snapshot" if self.second % 4 else "kept"  # an operator has renamed it
-        name = f"app/{start}-{self.second}.tar.gz{ENCRYPTED if self.key else ''}"
+        stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime(self.second))
+        name = f"app/{start}-{stamp}.tar.gz{ENCRYPTED if self.key else ''}"
         self.store.objects[name] = b"".join(encryption.encrypt([b""], self.key, bytes(16)))
         self.store.places[name] = format_place(
             self.cluster, len(self.rows) + 1, len(self.rows) + 1, self.branch
@@ -227,7 +229,8 @@ class Story:
         before = self.archive.list_continued()
         end = ENDS_OF_COPIES[self.second % len(ENDS_OF_COPIES)]
         copy = f"app/changes/{self.history}{end}/{name_segment(2, 2)}"  # an operator's
-        self.store.objects[copy] = self.store.objects[f"app/upload-{self.second}.tar.gz"] = b""
+        uploads = (f"app/{start}{self.second}.tar.gz" for start in ("upload-", "etcd-snapshot-9"))
+        self.store.objects |= dict.fromkeys((copy, *uploads), b"")
         twins = [name.replace("/", "/scheduled/") for name in sorted(self.snapshots)[:KEPT]]
         self.store.objects |= dict.fromkeys(twins, b"")
         self.archive.drop_outdated(self.history, KEPT)

@@ -18,9 +18,10 @@ from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
 from etcd_charm.workload.archives.choice import Point, Present
 from etcd_charm.workload.archives.service import replay
-from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
+from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore, _is_dated
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
+from etcd_charm.workload.backups.snapshots import pack_snapshot
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.paths import Paths
@@ -65,9 +66,11 @@ def store() -> FakeStore:
     """Snapshots of revisions 5 and 20, and segments up to 30."""
     made = FakeStore()
     for name, place in (("1", (1, 5, 5)), ("2", (1, 20, 22)), ("3", None)):
-        made.objects[f"app/etcd-snapshot-{name}.tar.gz"] = b""
+        made.objects[f"app/etcd-snapshot-2026-01-02-00.00.0{name}.tar.gz"] = b""
         if place:
-            made.places[f"app/etcd-snapshot-{name}.tar.gz"] = format_place(*place)
+            made.places[f"app/etcd-snapshot-2026-01-02-00.00.0{name}.tar.gz"] = format_place(
+                *place
+            )
     for first in range(1, 31, 10):
         made.objects[f"app/changes/1/{name_segment(first, first + 9)}"] = make_segment(
             first, first + 9
@@ -228,7 +231,11 @@ def test_a_folder_that_somebody_else_has_made_is_left_alone(store, folder):
 
 @pytest.mark.parametrize(
     "name",
-    ["migration.tar.gz", "saved/etcd-snapshot-2.tar.gz", "saved/etcd-snapshot-2.tar.gz.enc"],
+    [
+        "migration.tar.gz",
+        "saved/etcd-snapshot-2026-01-02-00.00.02.tar.gz",
+        "saved/etcd-snapshot-2026-01-02-00.00.02.tar.gz.enc",
+    ],
 )
 def test_a_file_that_somebody_else_has_put_there_costs_no_snapshot_its_changes(store, name):
     store.objects[f"app/{name}"] = b""
@@ -239,6 +246,7 @@ def test_a_file_that_somebody_else_has_put_there_costs_no_snapshot_its_changes(s
 
 
 RENAMED = ["keep.tar.gz", "before.tar.gz", "etcd-snapshot-keep.tar.gz", "saved/for-good.tar.gz"]
+RENAMED += ["etcd-snapshot-20260102.tar.gz", "etcd-snapshot-3.4.tar.gz"]
 
 
 @pytest.mark.parametrize("name", RENAMED)
@@ -247,7 +255,7 @@ def test_a_renamed_snapshot_is_as_new_as_its_revision(store, name, revision, at)
     """A restore begins with the first that fits, and the archiver tries the key on that."""
     store.objects[f"app/{name}"] = b""
     store.places[f"app/{name}"] = format_place(1, revision, revision)
-    ids = [f"app/etcd-snapshot-{number}.tar.gz" for number in (2, 1)]
+    ids = [f"app/etcd-snapshot-2026-01-02-00.00.0{number}.tar.gz" for number in (2, 1)]
     ids.insert(at, f"app/{name}")
     assert [one.base.snapshot_id for one in ArchiveStore(store, "app").list_continued()] == ids
 
@@ -260,7 +268,7 @@ def test_a_renamed_snapshot_comes_before_those_of_a_former_cluster(store, name):
     assert ArchiveStore(store, "app").choose(Point(0, 1005)).base.snapshot_id == f"app/{name}"
 
 
-@pytest.mark.parametrize("name", [*RENAMED, "etcd-snapshot-0.tar.gz"])
+@pytest.mark.parametrize("name", [*RENAMED, "etcd-snapshot-2026-01-02-00.00.00.tar.gz"])
 def test_the_present_cluster_comes_first_whatever_its_names_and_revisions(store, name):
     """With the engine etcd a restore may lower them; and a clock may have been ahead."""
     store.objects[f"app/{name}"] = b""
@@ -295,11 +303,25 @@ def test_a_snapshot_that_is_kept_for_good_keeps_no_changes_for_good(store, name)
 @pytest.mark.parametrize("place", ["", format_place(1, 20, 22)])
 def test_a_copy_takes_no_snapshot_s_changes_away(store, folder, place):
     """Not every tool copies what an object says of itself."""
-    copy = f"app/{folder}/etcd-snapshot-2.tar.gz"
+    copy = f"app/{folder}/etcd-snapshot-2026-01-02-00.00.02.tar.gz"
     store.objects[copy], store.places[copy] = b"", place
     archive = ArchiveStore(store, "app")
     archive.drop_outdated("1", 3)
     assert Span(1, 10) in archive.list_segments("1")
+
+
+@pytest.mark.parametrize("name", RENAMED)
+def test_an_upload_takes_no_snapshot_s_changes_away(store, name):
+    store.objects[f"app/{name}"] = b""
+    archive = ArchiveStore(store, "app")
+    archive.drop_outdated("1", 3)
+    assert Span(1, 10) in archive.list_segments("1")
+
+
+def test_the_name_that_a_snapshot_gets_counts_as_dated(tmp_path):
+    """Otherwise no changes would ever be deleted."""
+    written = pack_snapshot(lambda write: 0, tmp_path, None, tmp_path)
+    assert _is_dated(written.path)
 
 
 def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
@@ -309,7 +331,7 @@ def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
                 raise NeedsOperator("it denies access")
             return super().read_place(snapshot_id)
 
-    store, own = ClosedStore(), "app/etcd-snapshot-1.tar.gz"
+    store, own = ClosedStore(), "app/etcd-snapshot-2026-01-02-00.00.01.tar.gz"
     store.objects = {own: b"", "app/upload.tar.gz": b""}
     store.places[own] = format_place(1, 5, 5)
     archive = ArchiveStore(store, "app")
@@ -321,9 +343,13 @@ def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
         archive.drop_outdated("1", 1)
 
 
-@pytest.mark.parametrize("name", ["before-upgrade.tar.gz", "2025/etcd-snapshot-1.tar.gz"])
+@pytest.mark.parametrize(
+    "name", ["before-upgrade.tar.gz", "2025/etcd-snapshot-2026-01-02-00.00.01.tar.gz"]
+)
 def test_retention_deletes_only_scheduled_snapshots(name):
-    names = [f"app/scheduled/etcd-snapshot-{number}.tar.gz" for number in (2, 3, 4)]
+    names = [
+        f"app/scheduled/etcd-snapshot-2026-01-02-00.00.0{number}.tar.gz" for number in (2, 3, 4)
+    ]
     assert list_outdated([*names, f"app/scheduled/{name}"], names[-1], 2) == names[:1]
 
 
@@ -347,7 +373,7 @@ def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, t
     former, present = ArchiveStore(store, "app", KEY), ArchiveStore(store, "app", KEY + "x")
     former.put("1", name_segment(31, 40), make_segment(31, 40))
     present.put("1", name_segment(41, 50), make_segment(41, 50))
-    name = "app/etcd-snapshot-4.tar.gz.enc"
+    name = "app/etcd-snapshot-2026-01-02-00.00.04.tar.gz.enc"
     store.objects[name] = b"".join(encryption.encrypt([b"data"], KEY + "x", bytes(16)))
     store.places[name] = format_place(1, 40, 40)
     found = present.list_restorable()
@@ -473,7 +499,7 @@ def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
 
 def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, tmp_path):
     """The archive lacks its last change, and so the time of that."""
-    store.made["app/etcd-snapshot-2.tar.gz"] = format_time(NOON + 15)
+    store.made["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_time(NOON + 15)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
     archive = ArchiveStore(store, "app")
     found = archive.list_restorable()[0]
@@ -514,7 +540,7 @@ def test_a_branch_keeps_its_changes_when_a_former_leader_joins_them_with_lost_on
 def test_a_former_history_goes_with_its_snapshots(store):
     archive, history = ArchiveStore(store, "app"), rebuild(store, 15, (11, 26), (27, 80))
     assert not archive.begin("1")
-    name = "app/etcd-snapshot-4.tar.gz"
+    name = "app/etcd-snapshot-2026-01-02-00.00.04.tar.gz"
     store.objects[name], store.places[name] = b"", f"{history}/30/30"
     archive.drop_outdated(history, 4)
     assert set(archive.list_segments(history)) == {(1, 10), (11, 15), (11, 26), (27, 80)}
@@ -539,7 +565,7 @@ def test_an_archive_that_an_earlier_charm_has_set_aside_keeps_its_snapshots(stor
     assert [(one.base.revision, one.last_revision) for one in found] == [(20, 30), (5, 30)]
     archive.fetch(found[0], tmp_path)
     assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
-    store.made["app/etcd-snapshot-2.tar.gz"] = format_time(NOON + 61)
+    store.made["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_time(NOON + 61)
     assert archive.list_restorable()[0].last_revision == 40
 
 
@@ -578,7 +604,7 @@ def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(ben
     b.engine.store = store
     with pytest.raises(testing.ActionFailed, match="see the result restorable"):
         act(b, state, "restore", revision=12)
-    act(b, state, "restore", revision=12, id="app/etcd-snapshot-1.tar.gz")
+    act(b, state, "restore", revision=12, id="app/etcd-snapshot-2026-01-02-00.00.01.tar.gz")
     assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
 
 
@@ -602,7 +628,7 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
     b, state = related(bench)
     set_aside(store)
     b.engine.store = place_in(state, store)
-    with pytest.raises(testing.ActionFailed, match=r"before a rebuild.*add id=.*snapshot-1"):
+    with pytest.raises(testing.ActionFailed, match=r"before a rebuild.*add id=.*00.00.01"):
         act(b, state, "restore", revision=12)
     listed = act(b, state, "list-snapshots")["restorable"]
     snapshot_id = listed.partition("needs id=")[2].split()[0]
@@ -633,7 +659,7 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
     words = {
         "revision": point.get("revision"),
         "time": format_time(NOON + point.get("time", 0)),
-        "id": f"{name_own_folder(state)}/etcd-snapshot-{point.get('id')}.tar.gz",
+        "id": f"{name_own_folder(state)}/etcd-snapshot-2026-01-02-00.00.0{point.get('id')}.tar.gz",
     }
     act(b, state, "restore", **{name: words[name] for name in point})
     assert b.engine.replayed[0] == [name_segment(*span) for span in spans]
@@ -697,7 +723,7 @@ def test_a_former_history_has_no_changes_from_after_its_end(bench, store, spans)
 
 def test_a_snapshot_from_after_a_rebuild_does_not_answer_for_a_time_before_it(bench, store):
     b, state = related(bench)
-    name = "app/etcd-snapshot-4.tar.gz"
+    name = "app/etcd-snapshot-2026-01-02-00.00.04.tar.gz"
     store.objects[name], store.places[name] = b"", f"{rebuild(store, 15, (16, 25))}/15/15"
     b.engine.store = place_in(state, store)
     name = max(b.engine.store.places)
@@ -838,7 +864,7 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(
         row = encode_key_value(b"k", 2, revision, revision - 1, b"v", 0)
         builder.add([(revision << 21, row)], NOON + revision, is_late=is_late)
     store.objects[f"app/changes/1/{name_segment(21, 30)}"] = builder.finish({})
-    store.places["app/etcd-snapshot-2.tar.gz"] = format_place(1, 20, 20)
+    store.places["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_place(1, 20, 20)
     b.engine.store = place_in(state, store)
     when = format_time(NOON + second)
     act(b, state, "restore", time=when)
@@ -849,7 +875,7 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(
 def test_changes_are_restored_as_far_back_as_they_are_kept(bench, store, is_named):
     b, state = related(bench)
     for number in range(LOOKED_AT):
-        name = f"app/etcd-snapshot-4.{number}.tar.gz"
+        name = f"app/etcd-snapshot-2026-01-02-00.01.{number:02}.tar.gz"
         store.objects[name], store.places[name] = b"", format_place(1, 25, 25)
     b.engine.store = place_in(state, store)
     if is_named:
@@ -863,9 +889,9 @@ def test_changes_are_restored_as_far_back_as_they_are_kept(bench, store, is_name
 def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(bench, store, made):
     """It was taken in the second of the mistake, or the bucket's clock is behind."""
     b, state = related(bench)
-    store.places["app/etcd-snapshot-2.tar.gz"] = format_place(1, 15, 15)
+    store.places["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_place(1, 15, 15)
     b.engine.store = place_in(state, store)
-    snapshot_id = f"{name_own_folder(state)}/etcd-snapshot-2.tar.gz"
+    snapshot_id = f"{name_own_folder(state)}/etcd-snapshot-2026-01-02-00.00.02.tar.gz"
     b.engine.store.made[snapshot_id] = when = format_time(NOON + made)
     act(b, state, "restore", time=when)
     assert b.engine.replayed[1] == [f"--to-time={when}"]
@@ -895,7 +921,7 @@ def test_a_gap_is_not_taken_for_the_end_of_the_changes(bench, store, point, is_m
         del store.objects[name]
     b.engine.store = place_in(state, store)
     gap = "lacks revisions 11 to 20" if is_missing else name_segment(11, 20)
-    with pytest.raises(testing.ActionFailed, match=f"{gap}.*snapshot-1.tar.gz is revision 10"):
+    with pytest.raises(testing.ActionFailed, match=f"{gap}.*00.00.01.tar.gz is revision 10"):
         act(b, state, "restore", **point)
     assert b.engine.replayed == ([], [])
 
@@ -922,7 +948,7 @@ def test_a_refusal_names_no_scratch_folder(bench, store):
         ({"time": ""}, "time is empty"),
         ({"time": "1970-01-01 00:00", "revision": 12}, "before any snapshot"),
         (
-            {"revision": 12, "id": "app/etcd-snapshot-9.tar.gz"},
+            {"revision": 12, "id": "app/etcd-snapshot-2026-01-02-00.00.09.tar.gz"},
             "has no changes from app/etcd-snap",
         ),
         ({"id": " "}, "id is empty"),
@@ -959,7 +985,9 @@ def test_other_segments_stand_in_for_a_damaged_one(store, tmp_path):
 def test_a_refusal_suggests_no_revision_that_is_refused_as_well(store, tmp_path):
     store.objects[f"app/changes/1/{name_segment(21, 30)}"] = b""
     archive = ArchiveStore(store, "app")
-    with pytest.raises(NeedsOperator, match=r"; id=app/etcd-snapshot-2.tar.gz alone restores"):
+    with pytest.raises(
+        NeedsOperator, match=r"; id=app/etcd-snapshot-2026-01-02-00.00.02.tar.gz alone restores"
+    ):
         archive.fetch(archive.choose(Point(revision=25)), tmp_path, revision=25)
 
 

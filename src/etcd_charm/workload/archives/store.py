@@ -60,7 +60,8 @@ LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
 BEGUN: Final = "begun"
 """An object that stays in the folder of a branch, also where that has no segments."""
-_DATED: Final = re.compile(rf"{SNAPSHOT_PREFIX}[\d.-]+\.tar\.gz")
+_DATED: Final = re.compile(SNAPSHOT_PREFIX + r"\d{4}(-\d\d){3}(\.\d\d){2}\.tar\.gz")
+"""Exactly as `snapshots.pack_snapshot` names them: other digits would sort before all of a year."""
 
 Folders = dict[str, dict[Span, str]]
 """The names of segments by their revisions, for each history."""
