@@ -78,7 +78,7 @@ from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine import charm_metrics, debug_bundle, host, listeners, occupancy
 from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
-from etcd_charm.workload.machine.storage import DataDirectory
+from etcd_charm.workload.machine.storage import DATA, DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
 
 logger = logging.getLogger(__name__)
@@ -449,7 +449,7 @@ class LocalWorkload(Workload):
         Raises:
             NeedsOperator: it cannot be read. It may have writes that no other log has.
         """
-        data = self._paths.data.resolve()
+        data = self._data.choose_home(self._storage) / DATA  # not linked before its first start
         try:
             return self._engine.read_position(data)
         except host.ProgramFailed as error:
@@ -461,6 +461,7 @@ class LocalWorkload(Workload):
             ) from error
 
     def _force_alone(self, rebuild_id: str) -> None:
+        self._data.take_up(self._storage)
         self._memory.change(force_alone=True)
         is_serving = self._start_alone()
         self._forget_start_mode()

@@ -6,10 +6,13 @@ import json
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, EngineFacts, UnitName
+from etcd_charm.cluster.facts import DataState, EngineFacts, LogPosition, UnitName
+from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import Level, describe
-from etcd_charm.cluster.steps import SetDataAside, StartMember
+from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, StopForRebuild
+from etcd_charm.workload.engines.raftkv import RaftkvEngine
+from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.storage import DataDirectory
 from tests.unit.etcd_charm.test_decisions import facts, member, view
@@ -139,3 +142,33 @@ def test_founding_again_forgets_the_users_of_the_cluster_before(bench):
     token = refusal.value.message.rpartition("=")[2]
     state = b.run(b.context.on.action("bootstrap-again", params={"confirm": token}), state)
     assert "access" not in state.get_relations("cluster")[0].local_app_data
+
+
+def test_a_rebuild_reads_and_continues_the_log_that_came_with_the_storage(
+    paths, returned, machine, monkeypatch
+):
+    """The unit was added just before the rebuild, and has never started its member."""
+
+    def read_position(_engine, data):
+        if data != returned / "data":
+            raise host.ProgramFailed(f"{data}: no member of raftkvd lives here")
+        return LogPosition(2, 7)
+
+    monkeypatch.setattr(RaftkvEngine, "read_position", read_position)
+    workload, memory = machine.workload, MemoryFile(paths.memory)
+    workload._storage, workload._wanted = returned, dataclasses.replace(workload._wanted, token="token")
+    workload.execute(StopForRebuild("r1"), None)
+    assert memory.load().log_index == 7
+    assert not memory.load().home, "after a cancelled rebuild it still hears the older units first"
+    workload.execute(ForceAlone("r1"), None)
+    assert paths.data.resolve() == returned / "data"
+    assert memory.load().home == str(returned)
+
+
+def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():
+    """Juju introduces no peers to a unit that leaves, so it would never hear of a cluster."""
+    known = all_new(shown=False)
+    engine = EngineFacts(data=DataState.OURS, is_homeless=True)
+    staying = known.units_alive - {known.unit}
+    known = dataclasses.replace(known, engine=engine, is_dying=True, units_alive=staying)
+    assert decide_leave(known).farewell is Farewell.STOP

@@ -121,7 +121,8 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if facts.engine.data is DataState.UNMOUNTED and not has_quorum:
         reason = "the cluster has no quorum without its storage, which is not mounted: mount it"
         return LeaveDecision(Farewell.RETRY, reason=reason)
-    if facts.engine.data is not DataState.OURS and facts.member is None:
+    has_run = facts.engine.data is DataState.OURS and not facts.engine.is_homeless
+    if not has_run and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
     if facts.engine.data is not DataState.OURS and not has_quorum:
         return LeaveDecision(Farewell.ABANDON, reason="it has no data to vote with")
