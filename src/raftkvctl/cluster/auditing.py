@@ -29,7 +29,6 @@ AGAIN_MAX: Final = 3
 """So often a log may be rotated while it is read."""
 COARSE_MS: Final = 2000
 """The time of a file may be so much before that of its last line."""
-TWO_NAMES: Final = "a file of its log has two names: move the link to another folder"
 HEADS: Final = ("TIME (UTC)", "USER", "FROM", "REQUEST", "KEYS", "RESULT")
 NAMED_MAX: Final = 3
 """Changes of one transaction that a line names."""
@@ -138,21 +137,15 @@ def _read(client: Client, wanted: AuditRequest, *, skips: bool) -> Iterator[Audi
 
     ``skips``: once there are enough lines, files are left out that were last written before all of them.
     If that is the one being read, as after a clock was set back, the member takes it for rotated.
-
-    Raises:
-        KvClientError: the member leads in a circle.
     """
-    request, places = replace(wanted), set()
+    request = replace(wanted)
     times: list[str] = []
     while True:
         piece = client.call(AUDIT_PATH, request, AuditResponse)
         yield piece
         if not piece.next_file_id:
             return
-        request.file_id, request.offset = place = piece.next_file_id, piece.next_offset
-        if place in places:
-            raise KvClientError(TWO_NAMES)
-        places.add(place)
+        request.file_id, request.offset = piece.next_file_id, piece.next_offset
         found = (str(json.loads(line)["time"]) for line in piece.lines)
         times = nlargest(wanted.limit, (*times, *found)) if wanted.limit else []
         if skips and 0 < wanted.limit == len(times):

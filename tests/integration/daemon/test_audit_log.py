@@ -304,13 +304,18 @@ def test_the_last_changes_are_told_whatever_lies_beside_the_log(
         assert parse_time(json.loads(capsys.readouterr().out)[-1]["time"]) == start_s + 5001
 
 
-def test_a_search_ends_beside_a_link(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_linked_file_is_searched_once(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "audit.log"
     with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
         cluster.wait_published()
+        with cluster.client() as client:
+            client.put("k", "v")
+        wait_for(lambda: read_lines(file), 20, "it has logged")
         os.link(file, tmp_path / "audit.log.evidence")
-        assert run(["--endpoints", cluster.endpoints[0], "audit", "k"]) == 1
-        assert "has two names" in capsys.readouterr().err
+        assert run(["--endpoints", cluster.endpoints[0], "audit", "k"]) == 0
+        assert capsys.readouterr().out.count('"k"') == 1
 
 
 def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:

@@ -156,7 +156,10 @@ def test_a_rebuild_reads_and_continues_the_log_that_came_with_the_storage(
 
     monkeypatch.setattr(RaftkvEngine, "read_position", read_position)
     workload, memory = machine.workload, MemoryFile(paths.memory)
-    workload._storage, workload._wanted = returned, dataclasses.replace(workload._wanted, token="token")
+    workload._storage, workload._wanted = (
+        returned,
+        dataclasses.replace(workload._wanted, token="token"),
+    )
     workload.execute(StopForRebuild("r1"), None)
     assert memory.load().log_index == 7
     assert not memory.load().home, "after a cancelled rebuild it still hears the older units first"
