@@ -12,7 +12,7 @@ from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, TOO_MANY_REQUESTS, ApiEr
 from raftkv.api.access import GuardedCall
 from raftkv.api.calls import Call, LongCall, WriteWaiter, as_caller, propose
 from raftkv.api.host import Host, error_of
-from raftkv.replica.effects import Rejected, Rejection
+from raftkv.replica.effects import Rejected
 
 WAITING_MAX: Final = 5000
 """A further change is refused with ``too many requests``."""
@@ -64,9 +64,13 @@ class _Change:
         """Never called for a write."""
 
     def rejected(self, rejection: Rejected) -> None:
-        """There is no result. Those that wait would each wait for a leader in turn: they end too."""
+        """There is no result. Those that wait end too, as if they had been proposed with this one.
+
+        Each would wait as long in its turn. A caller over JSON is not known to have gone, so its
+        change could be carried out minutes after it has given up.
+        """
         waiting = self._host.auth_changes
-        while rejection.reason is Rejection.NO_LEADER and len(waiting) > 1:
+        while len(waiting) > 1:
             waiting.pop().fail(error_of(rejection))
         self._end(error_of(rejection))
 

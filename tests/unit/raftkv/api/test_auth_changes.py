@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
-from etcdwire.errors import NO_LEADER, PERMISSION_DENIED, TIMEOUT, TOO_MANY_REQUESTS
+from etcdwire.errors import NO_LEADER, PERMISSION_DENIED, TIMEOUT, TOO_MANY_REQUESTS, ApiError
 from raftkv.api.access import ATTEMPTS_MAX
 from raftkv.api.host import Waiter
 from raftkv.api.v3.auth_changes import WAITING_MAX
@@ -121,21 +123,23 @@ def test_a_change_whose_caller_has_gone_is_left_out() -> None:
     assert set(member.machine.auth.roles) == {"r", "r0", "r2"}
 
 
-def test_without_a_leader_all_are_refused_at_once() -> None:
+@pytest.mark.parametrize(
+    ("reason", "error"),
+    [
+        (Rejection.NO_LEADER, NO_LEADER),
+        (Rejection.LEADER_CHANGED, TIMEOUT),
+        (Rejection.OVERLOADED, TOO_MANY_REQUESTS),
+    ],
+)
+def test_no_change_outwaits_one_without_a_result(reason: Rejection, error: ApiError) -> None:
     member = make_member()
     answers = member.add_roles(3)
-    member.reject(Rejection.NO_LEADER)
-    assert [answer.error for answer in answers] == [NO_LEADER] * 3
-    assert not member.auth_changes
-
-
-def test_a_new_leader_gets_those_that_have_waited() -> None:
-    member = make_member()
-    first, second = member.add_roles(2)
-    member.reject(Rejection.LEADER_CHANGED)
+    member.reject(reason)
+    assert [answer.error for answer in answers] == [error] * 3
+    assert member.commit_all() == 0
+    (later,) = member.add_roles(1)
     member.commit_all()
-    assert first.error == TIMEOUT
-    assert second.body
+    assert later.body
 
 
 def test_too_many_are_refused() -> None:
