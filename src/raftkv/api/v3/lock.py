@@ -305,10 +305,10 @@ class _Candidacy:
         place that has become the first is given up only if the caller has left just now.
         """
         host = self._host
-        before = _first(host, self._prefix, self.revision)
         own = host.machine.kv.numbers(self.key)[1]
-        if own != self.revision:
+        if own != self.revision or find_stale_refusal(host) is not None:
             return
+        before = _first(host, self._prefix, self.revision)
         if before is None:
             is_prompt = prompt_until_ms is not None and host.now_ms <= prompt_until_ms
             if is_prompt and self._written_at == own and not host.was_out_of_touch:
@@ -456,10 +456,9 @@ def leader(host: Host, call: Call, data: bytes) -> None:
         raise PERMISSION_DENIED.copy()
 
     def answer(call: Call) -> None:
-        found, refusal = _first(host, prefix), find_stale_refusal(host)
-        if refusal is not None:
+        if (refusal := find_stale_refusal(host)) is not None:
             call.fail(refusal)
-        elif found is None:
+        elif (found := _first(host, prefix)) is None:
             call.fail(_NO_LEADER)
         else:
             call.ok(encode(ml.LeaderResponse(_header(host), found)))

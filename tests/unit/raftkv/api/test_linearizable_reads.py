@@ -17,6 +17,7 @@ from raftkv.api.access import Caller, Level
 from raftkv.api.host import Waiter
 from raftkv.api.v3.lock import Observation
 from raftkv.replica.effects import Rejected, Rejection
+from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
 from tests.kit.one_member import METHODS, Answer, OneMember, Stream
 
 GUARD = m.Compare(target=m.CompareTarget.VERSION, key=b"k", version=0)
@@ -127,6 +128,31 @@ def test_who_cannot_be_given_a_lock_leaves_the_queue() -> None:
     member.waiting.pop().rejected(Rejected([], Rejection.LEADER_CHANGED))
     assert waiting.error == TIMEOUT
     assert member.machine.kv.latest(b"l/2") is None
+
+
+def begin_copy(member: OneMember) -> None:
+    for op in (StandbyOp.RETIRE, StandbyOp.BEGIN):
+        member.apply(encode_standby(StandbyCommand(op, is_forced=True)))
+
+
+@pytest.mark.parametrize("name", sorted(METHODS))
+def test_a_call_is_answered_if_a_copy_has_begun_before_its_confirmation(name: str) -> None:
+    method, member = METHODS[name], Unconfirmed()
+    request = method.request()
+    if hasattr(request, "key"):
+        request.key = b"k"
+    answer = member.call_bytes(method, encode(request), Caller())
+    begin_copy(member)
+    member.confirm()
+    member.run_later()
+    assert (answer.body is None) != (answer.error is None)
+
+
+def test_who_waits_for_a_lock_is_answered_if_a_copy_has_begun_and_nobody_leads() -> None:
+    member, waiting = with_waiting_lock()
+    begin_copy(member)
+    member.waiting.pop().rejected(Rejected([], Rejection.LEADER_CHANGED))
+    assert waiting.error == TIMEOUT
 
 
 def test_an_observer_is_first_sent_the_current_leader() -> None:
