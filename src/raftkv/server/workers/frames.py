@@ -14,8 +14,11 @@ from typing import Any, Final
 
 from raftkv.server import limits
 
-HEADER: Final = Struct("<BBIII")
-"""Kind, slot, connection, request, bytes of the body."""
+HEADER: Final = Struct("<BBQQI")
+"""Kind, slot, connection, request, bytes of the body.
+
+Numbers are never used again: a thousand connections a second would use up 32 bits in 50 days.
+"""
 SLOTS: Final = 64
 """Request heads that the member keeps for a connection."""
 

@@ -13,8 +13,8 @@ FRAMES = st.lists(
     st.tuples(
         st.integers(0, 255),
         st.integers(0, 255),
-        st.integers(0, (1 << 32) - 1),
-        st.integers(0, (1 << 32) - 1),
+        st.integers(0, (1 << 64) - 1),
+        st.integers(0, (1 << 64) - 1),
         st.binary(max_size=60),
     ),
     max_size=20,
@@ -44,6 +44,14 @@ def test_one_turn_takes_so_many() -> None:
     assert reader.read(lambda *frame: found.append(frame))
     assert len(found) == limits.FRAMES_PER_TURN
     assert not reader.read(lambda *frame: found.append(frame))
+    assert found == frames
+
+
+def test_connections_and_requests_are_counted_beyond_32_bits() -> None:
+    frames = [(f.CALL, 0, 1 << 32, 1 << 32, b"x")]
+    reader, found = f.Reader(), []
+    reader.feed(join(frames))
+    reader.read(lambda *frame: found.append(frame))
     assert found == frames
 
 
