@@ -8,7 +8,7 @@ catching up, so that its memory here is bounded by ``PENDING_BYTES_MAX``.
 from __future__ import annotations
 
 from collections import deque
-from itertools import islice
+from itertools import count, islice
 from typing import Final
 
 from etcdwire import messages as m
@@ -174,9 +174,8 @@ class WatchStream:
             self._stream.finish(error)
             return
         revision = self._host.machine.kv.revision
-        while self._next_id in self._watchers:
-            self._next_id += 1
-        watch_id = request.watch_id or self._next_id
+        free_ids = (one for one in count(self._next_id) if one not in self._watchers)
+        watch_id = request.watch_id or next(free_ids)
         key, range_end = request.key, request.range_end
         if not key:
             key = b"\0"  # etcd: an empty key is the first one
@@ -219,7 +218,7 @@ class WatchStream:
         )
         self._watchers[watch_id] = watcher
         if not request.watch_id:  # as in etcd, one that is refused takes no number
-            self._next_id += 1
+            self._next_id = watch_id + 1
         self._send(m.WatchResponse(self._header(), watch_id, created=True))
         if watcher.next_revision <= revision:
             self.catch_up_later(watcher)

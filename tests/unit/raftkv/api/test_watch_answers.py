@@ -173,6 +173,14 @@ def test_a_refused_watch_takes_no_number() -> None:
     assert [watching.create(m.WatchCreateRequest(b"a")).watch_id for _ in range(2)] == [0, 1]
 
 
+def test_a_number_that_was_chosen_and_given_up_is_not_passed_over() -> None:
+    watching = Watching()
+    for chosen in (0, 1, 7):
+        watching.create(m.WatchCreateRequest(b"a", watch_id=chosen))
+    watching.watch.receive(encode(m.WatchRequest(cancel_request=m.WatchCancelRequest(1))))
+    assert watching.create(m.WatchCreateRequest(b"a")).watch_id == 1
+
+
 def test_a_client_may_choose_any_number_for_a_watch() -> None:
     """Also a negative one, as in etcd."""
     member, stream = OneMember(), Stream()
