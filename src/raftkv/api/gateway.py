@@ -131,10 +131,11 @@ def _serve_socket(host: Host, request: HttpRequest, accept: AcceptSocket) -> Non
     elif request.path in KEEP_ALIVE_GATEWAY:
         _keep_many_alive(host, asked, reply, feed)
     else:
+        unserved = [replace(asked, feed=None)]  # the feed must not refer to itself: see ADR 17
 
         def take(message: bytes) -> None:
-            feed.on_piece = None
-            handle(host, replace(asked, body=message, feed=None), reply)
+            if unserved:
+                handle(host, replace(unserved.pop(), body=message), reply)
 
         feed.on_piece = take
 

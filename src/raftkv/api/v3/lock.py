@@ -550,5 +550,6 @@ class Observation:
     def close(self) -> None:
         """The call ended."""
         self._host.watch_streams.discard(self)
-        if self._watcher is not None:
-            self._host.machine.hub.remove(self._watcher)
+        watcher, self._watcher = self._watcher, None  # it refers to this call: see ADR 17
+        if watcher is not None:
+            self._host.machine.hub.remove(watcher)

@@ -155,6 +155,7 @@ class Http2Calls:
         for closer in list(self._closers.values()):
             closer()
         self._closers.clear()
+        self._feeds.clear()
         self.session.close()
 
     def drain(self) -> None:

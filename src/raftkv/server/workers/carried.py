@@ -164,10 +164,10 @@ class CarriedCalls:
 
     def postpone(self, work: Callable[[], None]) -> None:
         """Do this in the next turn; what comes meanwhile waits behind it."""
-        self.loop.call_soon(self._catch_up, work)
+        self.loop.call_soon(self._catch_up, self._calls, work)
 
-    def _catch_up(self, work: Callable[[], None]) -> None:
-        self._calls.handled_count = 0
+    def _catch_up(self, calls: Http2Calls, work: Callable[[], None]) -> None:
+        calls.handled_count = 0
         work()
         self.touch()
 
@@ -183,6 +183,7 @@ class CarriedCalls:
     def close(self) -> None:
         """The client is gone."""
         self._calls.close()
+        del self._calls  # they refer to this connection: see ADR 17
 
 
 class CarriedRequests:
@@ -310,6 +311,7 @@ class CarriedReply:
         if self._is_done:
             return False
         self._is_done = True
+        self.feed.on_piece = self.feed.on_end = None  # they refer to this answer
         on_close, self._on_close = self._on_close, None
         if on_close is not None and self._is_streaming:
             on_close()

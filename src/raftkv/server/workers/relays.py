@@ -49,6 +49,11 @@ class Untaken:
         """The answer is over."""
         self._sizes.pop(request, None)
 
+    def close(self) -> None:
+        """The connection is gone: let go of its codec (ADR 17)."""
+        self._sizes.clear()
+        self._pending = lambda _: 0
+
     def _look(self) -> None:
         self._is_looking = False
         for request, size in list(self._sizes.items()):
@@ -140,6 +145,7 @@ class RelayedCalls:
     def close(self) -> None:
         """The connection is gone."""
         self._deadlines.close()
+        self._untaken.close()
         self._session.close()
         self._on_close(self._number)
 
@@ -366,7 +372,9 @@ class RelayedHttp1(Http1Codec):
 
     def close(self) -> None:
         """The connection is gone."""
-        self._answer = None
+        self._asked = self._answer = None
+        self._untaken.close()
+        self._plane = lambda _request, _reply: None  # it was a method of this codec
         super().close()
         self._on_close(self._number)
 
