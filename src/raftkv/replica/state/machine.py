@@ -208,7 +208,9 @@ class Machine:
         """
         self.history_v2.go_on(other.history_v2, self.tree.index)
         self.kv, self.feed, self.scrub = other.kv, None, _NO_SCRUB
+        self.tree.dissolve()
         self.tree = other.tree
+        other.hub = WatchHub(other.kv.row)  # its own refers to it, and so keeps all: see ADR 17
         is_other_history = has_broken_off(self.standby, other.standby)
         if is_other_history:
             self.stranded = self.stranded or []

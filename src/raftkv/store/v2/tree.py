@@ -320,6 +320,11 @@ class TreeV2:
                 heapq.heappush(tree._expiry, (expires_ms, number, node))
         return tree
 
+    def dissolve(self) -> None:
+        """Free the nodes of a tree that nobody needs any more."""
+        for _ in self._take_apart(self._root, ""):
+            pass
+
     def _touch(self, node: _Node, path: str) -> None:
         name = path.encode("utf-8", "surrogateescape")
         is_dir = node.children is not None
@@ -416,7 +421,7 @@ class TreeV2:
         previous = self._view(node, path, now_ms)
         self.index += 1
         vanished: list[str] = []
-        for inner, inner_path in self._walk(node, path):
+        for inner, inner_path in self._take_apart(node, path):
             self.writes[inner.number] = None
             if inner is not node:
                 vanished.append(inner_path)
@@ -426,13 +431,15 @@ class TreeV2:
         view = NodeView(path, None, is_dir, 0, 0, self.index, node.created)
         return EventV2(action, view, previous, self.index, deleted_paths=tuple(vanished))
 
-    def _walk(self, node: _Node, path: str) -> Iterator[tuple[_Node, str]]:
+    def _take_apart(self, node: _Node, path: str) -> Iterator[tuple[_Node, str]]:
+        """A node and all below it. Directories are emptied: no collector would free them (ADR 17)."""
         stack = [(node, path)]
         while stack:
             node, path = stack.pop()
             yield node, path
             if node.children:
                 stack.extend((child, f"{path}/{name}") for name, child in node.children.items())
+                node.children.clear()
 
     def _compare(self, node: _Node, path: str, previous_value: str, previous_index: int) -> None:
         if node.children is not None:

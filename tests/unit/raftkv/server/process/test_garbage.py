@@ -17,12 +17,13 @@ import pytest
 
 from kvclient.aio import AsyncClient
 from raftkv.api.pages import plain
+from raftkv.replica.state.machine import Machine
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.protocols.http2_codec import Http2Codec
 from raftkv.server.sockets.connection import Codec, Connection, Connections
 from raftkv.server.trust.guard import Guard
-from tests.kit.one_member import OneMember
+from tests.kit.one_member import OneMember, new_machine
 
 _GROWING = """
 import gc
@@ -66,6 +67,26 @@ def test_closed_connections_are_forgotten_without_the_collector() -> None:
     asyncio.run(_serve_and_close(seen))
     assert len(seen) == 6
     assert [found for one in seen if (found := one()) is not None] == []
+
+
+def with_directories() -> Machine:
+    machine = new_machine()
+    machine.tree.set("/a", "", 5, 0, is_dir=True)
+    machine.tree.set("/a/b/c", "value", 0, 0, is_dir=False)
+    machine.tree.set("/a/b/d", "value", 3, 0, is_dir=False)
+    return machine
+
+
+@pytest.mark.usefixtures("no_collector")
+@pytest.mark.parametrize("way", ["delete", "expire", "snapshot"])
+def test_what_leaves_the_state_is_freed_without_the_collector(way: str) -> None:
+    machine = with_directories()
+    if way == "snapshot":
+        machine.replace(with_directories())
+    elif way == "delete":
+        machine.tree.delete("/a", 0, is_dir=True, recursive=True)
+    machine.tree.expire(9)
+    assert gc.collect() == 0
 
 
 async def _serve_and_close(seen: list[weakref.ref[object]]) -> None:
