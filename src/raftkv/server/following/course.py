@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.changes.rows import Row, change_of, encode_rows, revision_of
@@ -28,6 +29,13 @@ from raftkv.replica.state.standby import (
     encode_standby,
 )
 from raftkv.server import limits
+
+LARGE_BYTES: Final = 4 << 20
+"""Of a revision: less reaches the members well within an election timeout."""
+LARGE_ROWS: Final = 4
+"""A copy helps only with a revision that is so many times its largest row: it splits no row."""
+TERMS_MAX: Final = 2
+"""In which one member proposes the same large revision: one may end for any reason."""
 
 
 class NewCopyNeeded(Exception):  # noqa: N818 - it names the decision
@@ -107,6 +115,38 @@ def may_go_back(standing: Standing, header: m.ResponseHeader) -> bool:
     return state.phase == Phase.FOLLOWING and not is_ahead
 
 
+class LargeRevisions:
+    """One member's attempts at a large revision; they outlast its terms.
+
+    A request of some bytes may delete a million keys. Here their rows are one entry, and heartbeats wait
+    behind it. If that takes longer than an election timeout, each leader is replaced before the entry is
+    committed, and the next one proposes it again. A copy brings the same rows in pieces.
+    """
+
+    def __init__(self) -> None:
+        self._revision = 0
+        self._terms: set[int] = set()
+
+    def note(self, term: int, piece: Sequence[Row]) -> None:
+        """These rows are to be proposed as one command; a large revision is the last of them.
+
+        Raises:
+            NewCopyNeeded: that has come to nothing too often.
+        """
+        sizes = [len(row) for _, row in piece]
+        if sum(sizes) <= max(LARGE_BYTES, LARGE_ROWS * max(sizes)):
+            return
+        revision = revision_of(piece[-1])
+        if revision != self._revision:
+            self._revision, self._terms = revision, set()
+        self._terms.add(term)
+        if len(self._terms) > TERMS_MAX:
+            raise NewCopyNeeded(
+                f"revision {revision} has {sum(sizes) >> 20} MiB, and the leader changed each time "
+                "that it was replicated"
+            )
+
+
 class Course:
     """Following the primary over one connection."""
 
@@ -160,8 +200,12 @@ class Course:
         """
         return self.revision
 
-    def take(self, cluster_id: int, rows: list[Row]) -> Iterator[bytes]:
+    def take(
+        self, cluster_id: int, rows: list[Row], note: Callable[[list[Row]], None] = lambda _: None
+    ) -> Iterator[bytes]:
         """Commands for the changes of whole revisions, which a cluster has sent.
+
+        ``note`` gets the rows of each command first.
 
         Raises:
             NewCopyNeeded: they are not from the history that the standby has.
@@ -173,6 +217,7 @@ class Course:
         if rows and revision_of(rows[0]) != self.revision + 1:
             raise NewCopyNeeded(f"the primary lacks revision {self.revision + 1}: it was restored")
         for piece in split_revisions(rows):
+            note(piece)
             command = StandbyCommand(
                 StandbyOp.ROWS,
                 self._number,

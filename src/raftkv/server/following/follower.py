@@ -32,6 +32,7 @@ from raftkv.server.following.comparison import Comparison
 from raftkv.server.following.course import (
     Copy,
     Course,
+    LargeRevisions,
     NewCopyNeeded,
     Standing,
     find_loss,
@@ -81,7 +82,12 @@ class Follower(threading.Thread):
     """Follows the primary until it is stopped."""
 
     def __init__(
-        self, host: LoopHost, settings: FollowSettings, spool: Path, progress: Progress
+        self,
+        host: LoopHost,
+        settings: FollowSettings,
+        spool: Path,
+        progress: Progress,
+        large: LargeRevisions,
     ) -> None:
         """``spool``: where a snapshot of the primary may lie for a while."""
         super().__init__(name="raftkv-follow", daemon=True)
@@ -90,6 +96,7 @@ class Follower(threading.Thread):
         self._folder = spool.parent
         self._download = Download(spool)
         self._progress = progress
+        self._large = large
         self._is_over = threading.Event()
         self._source = Source(settings)
         self._backlog: Backlog | None = None
@@ -252,13 +259,14 @@ class Follower(threading.Thread):
     def _take(self, course: Course, backlog: Backlog) -> None:
         """Replicate changes until they end."""
         proposals = Proposals(self._host, self._break, self._term)
+        note = partial(self._large.note, self._term)
         self._progress.error, self._progress.end_changes = "", backlog.stop
         self._progress.compared_at_s = time.monotonic() + COMPARE_S
         try:
             for cluster_id, rows in backlog.changes():
                 if self._has_ended():
                     return
-                for command in course.take(cluster_id, rows):
+                for command in course.take(cluster_id, rows, note):
                     proposals.submit(command)
                 self._progress.compared_at_s = -math.inf
                 self._has_named_disk &= self._host.is_disk_full

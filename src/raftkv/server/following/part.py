@@ -27,6 +27,7 @@ from raftkv.replica.state.standby import (
 from raftkv.server.chores import OwnWaiter
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
+from raftkv.server.following.course import LargeRevisions
 from raftkv.server.following.proposals import DISK_FULL, LoopHost
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import Config
@@ -66,6 +67,7 @@ class Following:
         self._handing_over = (0, 0.0)
         """Number of the present handing over to another cluster, and when it was first seen."""
         self.progress = Progress(self._clock())
+        self._large = LargeRevisions()
         self._is_asked = bool(host.config.follow.endpoints)
         self._obstacle = ""
         """See ``_find_obstacle``."""
@@ -84,7 +86,9 @@ class Following:
             member = data_dir.paths(host.config)[0]
             self.progress = Progress(self._clock())
             self._threads = (
-                Follower(host, settings, member / f"{SPOOL_PREFIX}copy", self.progress),
+                Follower(
+                    host, settings, member / f"{SPOOL_PREFIX}copy", self.progress, self._large
+                ),
                 Lookout(host, settings, member / f"{SPOOL_PREFIX}users", self.progress),
             )
             for thread in self._threads:

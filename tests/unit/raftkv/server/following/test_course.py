@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
 import pytest
 
@@ -13,7 +14,9 @@ from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import decode
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyState
 from raftkv.server.following.course import (
+    LARGE_BYTES,
     Course,
+    LargeRevisions,
     NewCopyNeeded,
     Standing,
     find_loss,
@@ -149,3 +152,41 @@ def test_a_chain_of_standbys_is_no_circle() -> None:
     assert not is_circle("following", "http://p", "http://sibling"), "--follow was changed"
     assert not is_circle("following", "http://first", "http://p"), "it has another primary"
     assert not is_circle("following", "http://p", "http://p", SOURCE), "tunnels with one port"
+
+
+def spread(revision: int, count: int, size_bytes: int) -> list[Row]:
+    """One revision of so many rows, which have a little more than a size together."""
+    key = bytes(size_bytes // count)
+    return [(revision << 21 | n << 1 | 1, encode_tombstone(key, revision)) for n in range(count)]
+
+
+def attempt(large: LargeRevisions, term: int, rows: list[Row], revision: int = 5) -> None:
+    list(course(revision).take(SOURCE, rows, partial(large.note, term)))
+
+
+def test_a_large_revision_that_costs_each_leader_its_term_comes_with_a_copy() -> None:
+    large, rows = LargeRevisions(), [put(6), *spread(7, 100, LARGE_BYTES), put(8)]
+    for term in (2, 2, 2, 5, 5):
+        attempt(large, term, rows)
+    for term in (7, 7, 9):  # the copy may fail, too
+        with pytest.raises(NewCopyNeeded, match="revision 7 has 4 MiB"):
+            attempt(large, term, rows)
+
+
+def test_each_large_revision_has_its_own_attempts() -> None:
+    large = LargeRevisions()
+    for term in range(10):
+        attempt(large, term, spread(6 + term // 2, 100, LARGE_BYTES), 5 + term // 2)
+
+
+@pytest.mark.parametrize(
+    ("revision", "count", "size_bytes"),
+    [(6, 100, LARGE_BYTES // 2), (6, 3, 2 * LARGE_BYTES), (5, 100, LARGE_BYTES)],
+    ids=["small", "large rows", "here already"],
+)
+def test_no_copy_is_made_where_it_would_not_help(
+    revision: int, count: int, size_bytes: int
+) -> None:
+    large, rows = LargeRevisions(), spread(revision, count, size_bytes)
+    for term in range(10):
+        attempt(large, term, rows)
