@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from kvclient.connections.connection import Connection
 
 ANSWER_S: Final = 10.0
-"""An answer takes a second, also without changes."""
-WHOLE_ANSWER_S: Final = 60.0
+"""For each part of an answer, which begins within a second. All of it has no limit: one revision may
+be of any size, and the next attempt would be as slow."""
 
 
 def pull_changes(
@@ -51,12 +51,14 @@ def pull_changes(
 def _ask(client: Client, connection: Connection, start_revision: int) -> ChangesResponse:
     """The next changes, if need be after a new login: a standby's copy may outlast any token."""
     request = encode(ChangesRequest(start_revision))
-    ask = partial(connection.unary, SERVICE + b"Changes", request, ANSWER_S)
+    ask = partial(connection.stream, SERVICE + b"Changes", request, ANSWER_S)
     metadata = client.metadata()
     try:
-        body = ask(metadata, whole_s=WHOLE_ANSWER_S)
+        bodies = list(ask(metadata))
     except RequestError as error:
         if not client.needs_login(error, metadata):
             raise
-        body = ask(client.metadata(), whole_s=WHOLE_ANSWER_S)
-    return decode(ChangesResponse, body)
+        bodies = list(ask(client.metadata()))
+    if not bodies:
+        raise Unavailable("empty answer", connection.endpoint)
+    return decode(ChangesResponse, bodies[0])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, cast
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from etcdwire.changes.rows import encode_rows, revision_of
 from etcdwire.hot import encode_key_value
 from kvclient import Client, Unavailable
-from kvclient.archive.changes import pull_changes
+from kvclient.archive.changes import ANSWER_S, pull_changes
 from raftkv.api.access import Caller
 from raftkv.api.services import UNARY
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
@@ -22,6 +23,8 @@ class Standby(OneMember):
     """Also the client and the connection to it."""
 
     endpoint = "http://standby"
+    limits_s: tuple[float, float | None]
+    """Of the last call: for a silence, and for all of it."""
 
     def fill(self, value: bytes) -> None:
         """Make a copy of a primary at revision 3, which has one key."""
@@ -40,12 +43,15 @@ class Standby(OneMember):
     def metadata(self) -> tuple[()]:
         return ()
 
-    def unary(self, path: bytes, body: bytes, *_: object, **__: object) -> bytes:
+    def stream(
+        self, path: bytes, body: bytes, timeout_s: float, _: object, until_s: float | None = None
+    ) -> Iterator[bytes]:
+        self.limits_s = timeout_s, until_s
         answer = self.call_bytes(METHODS[path], body, Caller())
         while self.later:
             self.run_later()
         assert answer.body is not None
-        return answer.body
+        yield answer.body
 
     def close(self) -> None:
         pass
@@ -61,3 +67,11 @@ def test_a_new_copy_ends_it_even_if_it_was_made_between_two_answers() -> None:
     standby.fill(b"new")
     with pytest.raises(Unavailable, match="made a new copy"):
         next(answers)
+
+
+def test_an_answer_may_take_as_long_as_parts_of_it_arrive() -> None:
+    """On a slow link a large revision would be given up at each attempt."""
+    standby = Standby()
+    standby.fill(b"large")
+    next(pull_changes(cast(Client, cast(Any, standby)), 2))
+    assert standby.limits_s == (ANSWER_S, None)
