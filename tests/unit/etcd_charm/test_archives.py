@@ -12,13 +12,19 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
-from etcd_charm.cluster.interfaces.buckets import Bucket, find_folder, format_place, list_outdated
+from etcd_charm.cluster.interfaces.buckets import (
+    Bucket,
+    find_folder,
+    format_place,
+    is_dated,
+    list_outdated,
+)
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
 from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
 from etcd_charm.workload.archives.choice import Point, Present
 from etcd_charm.workload.archives.service import replay
-from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore, _is_dated
+from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
 from etcd_charm.workload.backups.snapshots import pack_snapshot
@@ -321,7 +327,7 @@ def test_an_upload_takes_no_snapshot_s_changes_away(store, name):
 def test_the_name_that_a_snapshot_gets_counts_as_dated(tmp_path):
     """Otherwise no changes would ever be deleted."""
     written = pack_snapshot(lambda write: 0, tmp_path, None, tmp_path)
-    assert _is_dated(written.path)
+    assert is_dated(written.path.name)
 
 
 def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
@@ -344,7 +350,14 @@ def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
 
 
 @pytest.mark.parametrize(
-    "name", ["before-upgrade.tar.gz", "2025/etcd-snapshot-2026-01-02-00.00.01.tar.gz"]
+    "name",
+    [
+        "before-upgrade.tar.gz",
+        "2025/etcd-snapshot-2026-01-02-00.00.01.tar.gz",
+        "etcd-snapshot-2026-01-02-00.00.01-keep.tar.gz",
+        "etcd-snapshot-2026-01-02-00.00.01.tar.gz.sha256",
+        "etcd-snapshot-2025.tar.gz",
+    ],
 )
 def test_retention_deletes_only_scheduled_snapshots(name):
     names = [

@@ -34,6 +34,8 @@ SCHEDULED: Final = "scheduled"
 """The folder of its scheduled snapshots."""
 SNAPSHOT_PREFIX: Final = "etcd-snapshot-"
 """What the names of the charm's snapshots begin with; the time follows."""
+_DATED: Final = re.compile(SNAPSHOT_PREFIX + r"\d{4}(-\d\d){3}(\.\d\d){2}\.tar\.gz")
+"""Exactly as `snapshots.pack_snapshot` names them: other digits would sort before all of a year."""
 KEY_FIELD: Final = "key"
 KEY_LENGTH_MIN: Final = 16
 """Shorter ones are soon guessed."""
@@ -200,12 +202,17 @@ def is_version_0(bag: Mapping[str, str]) -> bool:
     return bool(bag) and not any(name in bag for name in VERSION_FIELDS)
 
 
+def is_dated(name: str) -> bool:
+    """Whether a snapshot has the name that it was given, which says how new it is."""
+    return _DATED.fullmatch(name.removesuffix(ENCRYPTED)) is not None
+
+
 def list_outdated(names: Iterable[str], newest: str, kept: int) -> list[str]:
     """Return the snapshots of a folder that go, so that so many stay up to the one just taken.
 
     Names say times. Those with a later one stay until it has come: a clock was wrong, and nobody knows
     whether it was then or is now. So do files with other names, and those in other folders.
     """
-    start = "".join(newest.rpartition("/")[:2]) + SNAPSHOT_PREFIX
-    own = (name for name in names if name.startswith(start) and "/" not in name[len(start) :])
+    folder = "".join(newest.rpartition("/")[:2])
+    own = (name for name in names if name.startswith(folder) and is_dated(name[len(folder) :]))
     return sorted((name for name in own if name < newest), reverse=True)[kept - 1 :]

@@ -7,7 +7,6 @@ can be restored without a look into any object. No object is ever moved.
 
 import math
 import os
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -17,7 +16,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED, SCHEDULED, SNAPSHOT_PREFIX
+from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED, SCHEDULED, is_dated
 from etcd_charm.cluster.interfaces.histories import (
     find_end_s,
     is_end_known,
@@ -60,8 +59,6 @@ LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
 BEGUN: Final = "begun"
 """An object that stays in the folder of a branch, also where that has no segments."""
-_DATED: Final = re.compile(SNAPSHOT_PREFIX + r"\d{4}(-\d\d){3}(\.\d\d){2}\.tar\.gz")
-"""Exactly as `snapshots.pack_snapshot` names them: other digits would sort before all of a year."""
 
 Folders = dict[str, dict[Span, str]]
 """The names of segments by their revisions, for each history."""
@@ -118,17 +115,12 @@ def _read_base(entry: SnapshotEntry, place: str, known: Iterable[str]) -> Base |
     return Base(str(entry.path), entry.made_at, int(first), int(last), history)
 
 
-def _is_dated(path: Path) -> bool:
-    """Whether a snapshot has the name that it was given, which says how new it is."""
-    return _DATED.fullmatch(path.name.removesuffix(ENCRYPTED)) is not None
-
-
 def _place_renamed(bases: Iterable[Base]) -> list[Base]:
     """Return snapshots in their order; one that was renamed goes where its revision belongs."""
     found: list[Base] = []
     for base in bases:
         older = (at for at, one in enumerate(found) if one.revision <= base.revision)
-        at = len(found) if _is_dated(Path(base.snapshot_id)) else next(older, len(found))
+        at = len(found) if is_dated(Path(base.snapshot_id).name) else next(older, len(found))
         found.insert(at, base)
     return found
 
@@ -221,7 +213,7 @@ class ArchiveStore:
         no snapshot's place.
         """
         listed = list(self._objects.list_snapshots(self._folder))
-        listed.sort(key=lambda entry: not _is_dated(entry.path))
+        listed.sort(key=lambda entry: not is_dated(entry.path.name))
         own = list(filter(self._is_own, listed))
         names = list(dict.fromkeys(one.path.name for one in own))[:count]  # a copy counts no more
         newest = {*listed[:count], *(one for one in own if one.path.name in names)}
@@ -233,7 +225,7 @@ class ArchiveStore:
 
     def _is_own(self, entry: SnapshotEntry) -> bool:
         folders = Path(self._folder), Path(self._folder, SCHEDULED)
-        return entry.path.parent in folders and _is_dated(entry.path)
+        return entry.path.parent in folders and is_dated(entry.path.name)
 
     def _read_place(self, entry: SnapshotEntry, snapshot_id: str) -> str:
         """Return what a snapshot says. Somebody else's file may be closed to this access key."""
