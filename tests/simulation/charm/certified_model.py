@@ -37,7 +37,7 @@ CREATED, CHANGED, BROKEN = "relation_created", "certificates_changed", "relation
 
 
 class NeedsForce(Exception):  # noqa: N818 - what the operator has to do
-    """A leaver was down while a former authority's certificate ended: it trusts no member any more."""
+    """A leaver could not go before a former authority's certificate ended: it trusts no member."""
 
 
 @dataclass
@@ -64,7 +64,7 @@ class CertifiedModel(WholeModel):
         self.relation_ids = itertools.count(2)
         self.answer_at_s: int | None = None
         self.outlived: set[UnitName] = set()
-        """Units that could write no files when the end of a certificate made another one change."""
+        """Units that could trust no new authority when the end of a certificate made another one change."""
         self.second = (self.now_s, 0)
         """The present time, and how many hooks had run before it."""
         if self.whims.random() < 0.25:
@@ -222,7 +222,11 @@ class CertifiedModel(WholeModel):
             return
         left_s = read_end_s(former) - self.now_s
         if left_s <= LAST_CALL.total_seconds():
-            self.outlived |= {n for n, a in self.agents.items() if a.is_down or a.machine.is_full}
+            self.outlived |= {
+                name
+                for name, one in self.agents.items()
+                if one.is_down or one.machine.is_full or one.actor.is_dying
+            }
         elif not machine.related_authority:
             raise Fault(f"{agent.actor.name} gives up a related certificate {left_s} s early")
 
