@@ -470,6 +470,8 @@ class LocalWorkload(Workload):
 
     def _start_alone(self) -> bool:
         """Start with the flag that removes all others, which stays until the member has served."""
+        if not self._service.is_running():  # systemd may have begun that start
+            self._engine.keep_whole_log(self._paths.data)
         self._write_config(is_starting=True)
         self._remember_start()
         is_serving = self._service.start() or self._service.wait_loaded()

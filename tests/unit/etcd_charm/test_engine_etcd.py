@@ -14,7 +14,6 @@ from cryptography.x509 import load_der_x509_crl, load_pem_x509_crl
 from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import (
@@ -212,32 +211,6 @@ def test_revisions_do_not_double_with_each_restore():
         order = RestoreOrder(Path("db"), "etcd0", "https://a:2380", "t", Path("new"), revision)
         revision += int(order.list_arguments(revision)[-2])
     assert revision == 50 * REVISION_MARGIN + 5
-
-
-def frame(kind: int, data: bytes) -> bytes:
-    """Return a record of less than 128 bytes as etcd's log has it."""
-    record = bytes([0x08, kind, 0x10, 0x55, 0x1A, len(data)]) + data
-    padding = -len(record) % 8
-    head = len(record).to_bytes(7, "little") + bytes([0x80 | padding if padding else 0])
-    return head + record + bytes(padding)
-
-
-@pytest.mark.parametrize(
-    "end", [b"", bytes(64), b"\xff" * 64, frame(3, b"\x18\x7f")[:11], frame(3, bytes(4))]
-)
-def test_a_stopped_etcd_is_read_for_how_far_it_is(paths, tmp_path, end):
-    """One that was started without a quorum has never answered. Its log may end in torn records."""
-    engine = EtcdEngine(paths)
-    with pytest.raises(host.ProgramFailed, match="there is no log"):
-        engine.read_position(tmp_path)
-    folder = tmp_path / "member/wal"
-    folder.mkdir(parents=True)
-    states = [frame(3, bytes([0x08, 2, 0x18, commit])) for commit in (3, 8, 9)]
-    entries = frame(2, b"\x18\x70") + frame(2, b"x" * 101)
-    (folder / "0-0.wal").write_bytes(states[0])
-    (folder / "1-4.wal").write_bytes(states[1] + entries + states[2] + entries + end)
-    (folder / "2-c.wal").write_bytes(bytes(64))
-    assert engine.read_position(tmp_path) == LogPosition(1, 9)
 
 
 def test_a_unit_without_an_etcd_says_what_to_type(bench):

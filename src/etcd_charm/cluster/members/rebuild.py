@@ -124,6 +124,9 @@ def decide_outcome(facts: Facts) -> AppWrites:
         with_log = {unit: step[1] for unit, step in shown.items() if step[1] != LogPosition()}
         if not with_log:
             return AppWrites(rebuild="")
+        if facts.settings.engine == "etcd" and any(one.term == 1 for one in with_log.values()):
+            # An earlier charm showed this in the place of every term of etcd.
+            with_log = {unit: LogPosition(1, one.index) for unit, one in with_log.items()}
         best = max(with_log, key=lambda unit: (with_log[unit], -number_of(unit)))
         return AppWrites(rebuild=order.name_survivor(best))
     if order.unit not in facts.units_known:

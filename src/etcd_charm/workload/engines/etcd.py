@@ -298,14 +298,12 @@ class EtcdEngine(Engine):
         )
 
     def read_position(self, data: Path) -> LogPosition:
-        """Return what is known to be committed, whose term does not matter.
-
-        etcd's forced start cuts off the rest.
-        """
-        if not any(data.glob("member/wal/*.wal")):
+        if not etcd_log.list_segments(data):
             raise host.ProgramFailed(f"{data}/member/wal: there is no log")
-        committed = etcd_log.read_committed(data)
-        return LogPosition(1 if committed else 0, committed)
+        return etcd_log.read_end(data)
+
+    def keep_whole_log(self, data: Path) -> None:
+        etcd_log.commit_all(data)
 
 
 def _say_attach(application: str, *names: str) -> str:

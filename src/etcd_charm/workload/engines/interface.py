@@ -283,6 +283,9 @@ class Engine(Protocol):
             host.ProgramFailed: it cannot be read, or there is none.
         """
 
+    def keep_whole_log(self, data: Path) -> None:
+        """See to it that the forced start of a stopped member drops no entry."""
+
 
 @frozen
 class Proof:

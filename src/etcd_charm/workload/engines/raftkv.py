@@ -81,3 +81,6 @@ class RaftkvEngine(Engine):
         tool = str(self._paths.engine / "bin/raftkvctl")
         found = json.loads(host.run_program([tool, "inspect", str(data)]))
         return LogPosition(int(found["lastTerm"]), int(found["lastIndex"]))
+
+    def keep_whole_log(self, data: Path) -> None:
+        """Do nothing: raftkvd cuts nothing off."""

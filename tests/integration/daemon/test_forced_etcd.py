@@ -1,0 +1,56 @@
+"""A real etcd that crashed and is forced to go on alone has every write in its log."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from etcd_charm.workload.engines import etcd_log
+from kvclient import Client
+from tests.kit.servers import Process, free_ports, is_healthy
+from tests.kit.waiting import wait_for
+
+
+def make_member(folder: Path, name: str) -> Process:
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    arguments = [
+        "etcd", "--name", name, "--data-dir", str(folder / name),
+        "--listen-client-urls", client, "--advertise-client-urls", client,
+        "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+    ]  # fmt: skip
+    return Process(name, arguments, client, peer, folder / f"{name}.log")
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not here")
+def test_a_member_that_joins_the_survivor_has_its_last_write(tmp_path: Path) -> None:
+    """The commit index of the last write is not on the disk when etcd is killed."""
+    survivor, lost, joiner = (make_member(tmp_path, name) for name in "abc")
+    try:
+        for member in (survivor, lost):
+            member.arguments += [f"--initial-cluster=a={survivor.peer_url},b={lost.peer_url}"]
+            member.start()
+        wait_for(lambda: is_healthy(survivor.client_url), 20, "the cluster serves")
+        with Client([survivor.client_url]) as client:
+            client.put(b"last", b"acknowledged")
+        survivor.kill()
+        lost.kill()
+
+        etcd_log.commit_all(tmp_path / "a")
+        survivor.arguments += ["--force-new-cluster"]
+        survivor.start()
+        wait_for(lambda: is_healthy(survivor.client_url), 20, "the survivor serves")
+        assert etcd_log.read_end(tmp_path / "a").term > etcd_log.TERM_LEAP
+        with Client([survivor.client_url]) as client:
+            client.member_add([joiner.peer_url], is_learner=False)
+        joiner.arguments += [f"--initial-cluster=a={survivor.peer_url},c={joiner.peer_url}"]
+        joiner.arguments += ["--initial-cluster-state=existing"]
+        joiner.start()
+        wait_for(lambda: is_healthy(joiner.client_url), 20, "the new member serves")
+        for member in (survivor, joiner):
+            with Client([member.client_url]) as client:
+                assert len(client.get_prefix(b"last")) == 1, member.name
+    finally:
+        for member in (survivor, lost, joiner):
+            member.kill()
