@@ -24,6 +24,7 @@ from etcd_charm.workload.certificates import (
     read_common_name,
 )
 from etcd_charm.workload.engines import config_files, install
+from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import Addresses, Authorities, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.executor import LocalWorkload
@@ -573,3 +574,30 @@ def test_a_certificate_that_is_due_gives_the_charm_one_hook(paths, authorities, 
 
 def count_lines(file: Path) -> int:
     return len(file.read_text().splitlines()) if file.exists() else 0
+
+
+def test_an_etcd_is_asked_for_alarms_without_a_request_of_version_2(paths, authorities, tmp_path):
+    """etcd 3.4 logs one for /health, and 3.6 does not start on such a log."""
+    told, said, asked = tmp_path / "told", tmp_path / "said", tmp_path / "asked"
+    engine, script = EtcdEngine(paths), tmp_path / "watch.sh"
+    wanted = make_wanted(authorities)
+    files = config_files.render_files(paths, engine, wanted, paths.var, config_files.STEADY)
+    assert "curl" not in files.watch
+    script.write_text(files.watch)
+    host.write_file(paths.environment, files.environment, mode=0o600)
+    host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)
+    tool = f'#!/bin/sh\necho "$ETCDCTL_ENDPOINTS" >>{asked}\ncat {said}\n'
+    host.write_file(engine.program.with_name("etcdctl"), tool, mode=0o755)
+    host.write_file(said, "", mode=0o644)
+    environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "ASK_S": "0.05"}
+    with subprocess.Popen(["/bin/sh", script], env=environment, start_new_session=True) as watch:
+        try:
+            well, full = '{"version":"3.4.23"}', '{"version":"3.4.23","errors":["alarm:NOSPACE"]}'
+            for answer, hooks_count in ((well, 0), (full, 1), ("", 1), (well, 2)):
+                host.write_file(said, answer, mode=0o644)
+                before = count_lines(asked)
+                wait_for(lambda before=before: count_lines(asked) >= before + 3, 20, "it looks")
+                assert count_lines(told) == hooks_count, answer
+            assert wanted.client_url in asked.read_text()
+        finally:
+            os.killpg(watch.pid, signal.SIGKILL)
