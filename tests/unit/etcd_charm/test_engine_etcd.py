@@ -15,6 +15,7 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.settings import Settings
+from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import (
     EtcdEngine,
@@ -95,6 +96,7 @@ class Releases:
 
     def __init__(self, paths, folder):
         self.engine, self.folder, self.cluster = EtcdEngine(paths), folder, ""
+        self.members = frozenset({1, 2})
 
     def attach(self, version):
         files = {name: self.folder / f"{name}-{version}" for name in ("etcd", "etcdctl")}
@@ -122,6 +124,7 @@ def releases(paths, tmp_path, monkeypatch):
     monkeypatch.setattr(host, "run_program", made.run)
     monkeypatch.setattr(http.client.HTTPConnection, "request", lambda *_: None)
     monkeypatch.setattr(http.client.HTTPConnection, "getresponse", lambda _: made.answer())
+    monkeypatch.setattr(Admin, "read_lists", lambda _, urls: dict.fromkeys(urls, made.members))
     MemoryFile(paths.memory).change(serving_url="http://127.0.0.1:2379")
     made.attach("3.5.1")
     made.cluster = "3.5.0"
@@ -143,6 +146,13 @@ def test_the_next_etcd_is_taken_back_until_the_cluster_has_its_version(releases,
     assert releases.attach("3.6.2") == "3.6.2"
     releases.cluster = said
     assert releases.attach("3.5.1") == "3.5.1"
+
+
+def test_a_sole_member_skips_versions_and_goes_back_to_none(releases):
+    releases.members = frozenset({1})
+    with pytest.raises(NeedsOperator):
+        releases.attach("3.4.23")
+    assert releases.attach("3.7.4") == "3.7.4"
 
 
 def test_a_refused_etcd_follows_once_the_cluster_has_the_version_before_it(releases):

@@ -111,7 +111,7 @@ class EtcdEngine(Engine):
         An older etcd does not start on the data, and one that skips a version makes the other members
         panic. The cluster's version stays the former one until all members have the next, so a rollout
         can be taken back. What the member said last holds while it restarts. Its present minor version
-        is always allowed.
+        is always allowed, and a sole member may take any later one.
 
         Raises:
             NeedsOperator: names the versions that will do.
@@ -124,11 +124,18 @@ class EtcdEngine(Engine):
         if not note.is_file():
             return
         major, minor = parse_version(note.read_text())
+        if parse_version(version) > (major, minor) and self._is_alone():
+            return
         if parse_version(version) not in ((major, minor), (major, minor + 1)):
             raise NeedsOperator(
                 f"the cluster has version {major}.{minor} and cannot go to etcd {version}, only to "
                 f"{major}.{minor} or {major}.{minor + 1}: {_say_attach(application, 'etcd')}"
             )
+
+    def _is_alone(self) -> bool:
+        """Whether this member answers, and lists no other."""
+        url = MemoryFile(self._paths.memory).load().serving_url
+        return len(Admin(self._paths).read_lists([url])[url] or ()) == 1
 
     def _ask_cluster_version(self) -> str:
         """Return the version that the members have agreed on; empty if this one does not tell."""
