@@ -100,6 +100,8 @@ def test_the_log_is_committed_up_to_what_is_torn(paths, tmp_path, segment):
     assert engine.read_position(tmp_path) == LogPosition(2, 9)
     engine.keep_whole_log(tmp_path)
     assert file.read_bytes() == frames(*BEGINNING, forced(2, 9))
+    kept = b"".join(torn.read_bytes() for torn in file.parent.glob("*.torn"))
+    assert kept == segment[WHOLE:].rstrip(b"\0")
     assert engine.read_position(tmp_path) == LogPosition(2, 9)
 
 

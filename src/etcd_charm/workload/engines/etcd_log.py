@@ -147,8 +147,12 @@ def commit_all(data: Path) -> None:
     record = encode(_Record(STATE, _continue_crc(log.crc, state), state))
     padding = -len(record) % HEAD_BYTES
     head = len(record).to_bytes(7, "little") + bytes([0x80 | padding if padding else 0])
-    with list_segments(data)[-1].open("r+b") as stream:
-        stream.truncate(log.offset)  # as etcd does with what is torn
+    last = list_segments(data)[-1]
+    with last.open("r+b") as stream:
+        stream.seek(log.offset)
+        if torn := stream.read().rstrip(b"\0"):  # etcd too cuts that off, and keeps a copy
+            last.with_suffix(f".{log.offset}.torn").write_bytes(torn)
+        stream.truncate(log.offset)
         stream.seek(log.offset)
         stream.write(head + record + bytes(padding))
         stream.flush()
