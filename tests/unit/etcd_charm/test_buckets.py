@@ -139,7 +139,7 @@ def test_scheduled_snapshots_are_kept_in_the_bucket_as_on_the_unit(bench):
     state = change(state, config={"snapshot-schedule": "daily", "snapshot-retention": 2})
     folder = name_own_folder(state)
     others = (f"{folder}/by-hand.tar.gz", "other-etcd/scheduled/a.tar.gz")
-    mine = [f"{folder}/scheduled/etcd-snapshot-2025-0{n}.tar.gz" for n in (1, 2, 3)]
+    mine = [f"{folder}/scheduled/etcd-snapshot-2025-0{n}-01-00.00.00.tar.gz" for n in (1, 2, 3)]
     b.engine.store.objects = dict.fromkeys((*others, *mine), b"")
     state = fire(b, state)
     kept = set(b.engine.store.objects) - set(others)
