@@ -53,20 +53,21 @@ class _TellingObject(ssl.SSLObject):
     hours: here they end with the certificate. New files make new contexts, which know no sessions.
     """
 
-    _failure: ssl.SSLError | None = None
+    _failure: str | None = None
+    """Only the text: the traceback of the error refers to this object (ADR 17)."""
 
     def do_handshake(self) -> None:
         """See ``ssl.SSLObject``."""
         if self._failure is not None:
-            raise self._failure
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, self._failure)
         try:
             super().do_handshake()
         except ssl.SSLCertVerificationError as error:
-            self._failure = error
+            self._failure = str(error)
         except ssl.SSLError as error:
             if error.reason not in _TOLD_BY_ALERT:
                 raise
-            self._failure = error
+            self._failure = str(error)
         else:
             if self.session_reused and _has_expired(self.getpeercert()):
                 raise ssl.SSLCertVerificationError(

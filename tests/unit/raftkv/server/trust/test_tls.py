@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import errno
+import gc
 import os
 import ssl
 import subprocess
@@ -48,6 +49,24 @@ def test_an_authority_demands_certificates_without_a_further_flag(
     known = ClientTLS(str(servers.path), *map(str, clients.issue("somebody"))).context()
     assert shake_hands(server, known).getpeercert()
     shake_hands(server_context(files(own), plane=plane), anonymous(servers.path))
+
+
+@pytest.mark.parametrize("caller", ["anonymous", "stranger"])
+def test_a_refused_handshake_is_freed_without_the_collector(caller: str, tmp_path: Path) -> None:
+    """The collector sees a few objects, not the tens of kilobytes that OpenSSL has for each."""
+    ours, others = Authority(tmp_path, "ours"), Authority(tmp_path, "others")
+    server = server_context(files(ours.issue("m0"), ours.path), plane="client")
+    pair = others.issue("somebody") if caller == "stranger" else ()
+    client = ClientTLS(str(ours.path), *map(str, pair)).context()
+    gc.collect()
+    gc.disable()
+    try:
+        with pytest.raises(ssl.SSLError, match=r"not return a certificate|verify failed"):
+            shake_hands(server, client)
+        ends = [one for one in gc.get_objects() if type(one) is server.sslobject_class]
+        assert [one for one in ends if one.context is server] == []
+    finally:
+        gc.enable()
 
 
 @pytest.mark.parametrize("anchor", ["authority below the root", "own certificate"])
