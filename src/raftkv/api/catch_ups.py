@@ -33,7 +33,7 @@ class CatchUps:
         self._steps: dict[Step, int] = {}
         """In the order in which they came, with the last turn that each had; 0 for none."""
         self._turns = count(1)
-        self._is_scheduled = False
+        self._is_scheduled = self._is_stopped = False
 
     def add(self, step: Step) -> None:
         """Call this in coming turns, until it returns False."""
@@ -45,7 +45,13 @@ class CatchUps:
             self._is_scheduled = True
             self._call_soon(self._run)
 
+    def stop(self) -> None:
+        """Do no more work: the store that it reads is closed."""
+        self._is_stopped = True
+
     def _run(self) -> None:
+        if self._is_stopped:
+            return
         steps, turn = self._steps, next(self._turns)
         self._serve(list(steps), turn)
         self._serve(

@@ -54,7 +54,7 @@ class Turns:
         self._call_soon = call_soon
         self._clock = clock
         self._waiting: TurnQueue[Work] = TurnQueue()
-        self._is_scheduled = False
+        self._is_scheduled = self._is_stopped = False
         self.client = 0
         """Whose request is being handled: a number that each connection has for itself."""
 
@@ -65,7 +65,13 @@ class Turns:
             self._is_scheduled = True
             self._call_soon(self._run)
 
+    def stop(self) -> None:
+        """Do no more work: the store that it reads is closed."""
+        self._is_stopped = True
+
     def _run(self) -> None:
+        if self._is_stopped:
+            return
         until_s = self._clock() + TURN_S
         while self._waiting:
             self.client, work = self._waiting.take()

@@ -224,6 +224,8 @@ class Driver:
     def stop_writing(self) -> None:
         """Flush everything and stop the threads; the loop must run no more turns after it."""
         self.is_stopping = True
+        self.turns.stop()
+        self.catch_ups.stop()
         self.following.stop()
         self._background.stop()
         self.loop.remove_reader(self._notify_fd)

@@ -39,6 +39,15 @@ class Loop:
             self.behind[name] += written
 
 
+def test_nothing_is_read_once_the_store_is_closed() -> None:
+    loop = Loop()
+    loop.add(1, 3)
+    loop.catch_ups.stop()
+    loop.add(2, 3)
+    loop.soon.pop()()
+    assert (loop.behind, loop.soon) == ({1: 3, 2: 3}, [])
+
+
 def test_a_few_streams_have_one_step_in_each_turn() -> None:
     loop = Loop()
     for name in range(8):

@@ -34,6 +34,17 @@ def test_one_client_after_another() -> None:
     assert done == ["a1", "b1", "c1", "a2", "b2", "a3"]
 
 
+def test_nothing_is_read_once_the_store_is_closed() -> None:
+    """The loop takes a last turn then, and nobody knows that a caller over JSON has gone."""
+    loop, done = Loop(), []
+    turns = Turns(loop.soon.append)
+    turns.add(1, lambda: done.append("before"))
+    turns.stop()
+    turns.add(2, lambda: done.append("after"))
+    loop.run_once()
+    assert (done, loop.soon) == ([], [])
+
+
 def test_a_turn_of_the_loop_takes_as_much_as_there_is_time_for(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
