@@ -27,12 +27,15 @@ class Line:
         self._server = server
         self._socket = taken
         self._session = ServerSession(self, server.streams_max)
+        self._is_pinging = False
 
     def run(self) -> None:
         try:
             self._flush()
             while data := self._socket.recv(1 << 16):
                 self._session.receive(data)
+                if self._is_pinging:
+                    self._session.ping()
                 self._flush()
         except OSError:
             pass  # hung up, by either side
@@ -78,6 +81,12 @@ class Line:
         """As a proxy that lost the member in the middle of its answer."""
         self._session.send_head(stream_id, grpc.RESPONSE_HEADERS)
         self._session.end(stream_id)
+
+    def stall(self, stream_id: int, part: bytes) -> None:
+        """As a proxy whose member hangs after a part of its answer: it answers all with a ping."""
+        self._session.send_head(stream_id, grpc.RESPONSE_HEADERS)
+        self._session.output.append(f.build(f.DATA, 0, stream_id, part))
+        self._is_pinging = True
 
     def reset(self, stream_id: int, code: int) -> None:
         self._session.reset(stream_id, code)

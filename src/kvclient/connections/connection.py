@@ -332,21 +332,24 @@ class Connection:
                 for message in reader.feed(data):
                     wait_s = timeout_s
                     yield message
+                if until_s is None:  # only parts of the answer count: a proxy may ping for ever
+                    began_s, late_until_s = time.monotonic(), 0.0
                 continue
             if stream.is_ended:
                 check_status(stream, self.endpoint)
                 return
+            if wait_s is None and until_s is None:
+                self._receive(PING_AFTER_S, pings=True)
+                continue
+            end_s, now_s = began_s + (wait_s or 0), time.monotonic()
             if until_s is not None:
-                end_s = until_s if has_begun else min(began_s + (wait_s or 0), until_s)
-                now_s = time.monotonic()
-                if now_s >= end_s:
-                    # While the program did something else, the answer may have come: it is read.
-                    late_until_s = late_until_s or now_s + READ_FIRST_S
-                    if now_s >= late_until_s:
-                        raise self._time_out(began_s)
-                self._receive(max(end_s - now_s, 0.001), since_s=began_s)
-            else:
-                self._receive(PING_AFTER_S if wait_s is None else wait_s, pings=wait_s is None)
+                end_s = until_s if has_begun else min(end_s, until_s)
+            if now_s >= end_s:
+                # While the program did something else, the answer may have come: it is read.
+                late_until_s = late_until_s or now_s + READ_FIRST_S
+                if now_s >= late_until_s:
+                    raise self._time_out(began_s)
+            self._receive(max(end_s - now_s, 0.001), since_s=began_s)
 
     def _receive(self, timeout_s: float, *, pings: bool = False, since_s: float = 0.0) -> None:
         """Receive the next data; with ``pings`` a silent server gets a ping before it counts as lost.

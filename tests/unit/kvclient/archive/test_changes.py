@@ -9,12 +9,15 @@ import pytest
 
 from etcdwire.changes.rows import encode_rows, revision_of
 from etcdwire.hot import encode_key_value
+from etcdwire.http import grpc
 from kvclient import Client, Unavailable
+from kvclient.archive import changes
 from kvclient.archive.changes import ANSWER_S, pull_changes
 from raftkv.api.access import Caller
 from raftkv.api.services import UNARY
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
 from tests.kit.one_member import OneMember
+from tests.kit.strict_server import StrictServer
 
 METHODS = {method.path: method for method in UNARY}
 
@@ -75,3 +78,16 @@ def test_an_answer_may_take_as_long_as_parts_of_it_arrive() -> None:
     standby.fill(b"large")
     next(pull_changes(cast(Client, cast(Any, standby)), 2))
     assert standby.limits_s == (ANSWER_S, None)
+
+
+@pytest.mark.parametrize("part_bytes", [0, 10])
+def test_pings_are_no_parts_of_an_answer(monkeypatch: pytest.MonkeyPatch, part_bytes: int) -> None:
+    """A proxy may send them for as long as the member behind it hangs."""
+    monkeypatch.setattr(changes, "ANSWER_S", 0.2)
+    part = grpc.frame(bytes(100))[:part_bytes]
+    with (
+        StrictServer(lambda line, stream_id: line.stall(stream_id, part)) as server,
+        Client([server.url]) as client,
+        pytest.raises(Unavailable, match="no answer within"),
+    ):
+        next(pull_changes(client, 2))
