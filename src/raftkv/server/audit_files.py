@@ -51,27 +51,31 @@ class RotatedError(OSError):
         super().__init__("it was rotated meanwhile, ask again")
 
 
-class _Unpacking:
-    """A compressed file, and how far it was read: to get there anew takes as long as it did before.
-
-    It is open only while a piece is read.
-    """
+class _Packed:
+    """The bytes of a file that is open only while a piece is read."""
 
     def __init__(self) -> None:
-        self._descriptor = -1
+        self.descriptor = -1
         self._at = 0
-        self._text = gzip.GzipFile(fileobj=cast("BinaryIO", self), mode="rb")
+
+    def read(self, size: int) -> bytes:
+        """The next ones."""
+        data = os.pread(self.descriptor, size, self._at)
+        self._at += len(data)
+        return data
+
+
+class _Unpacking:
+    """A compressed file, and how far it was read: to get there anew takes as long as it did before."""
+
+    def __init__(self) -> None:
+        self._packed = _Packed()  # not this object: that would be a cycle (ADR 17)
+        self._text = gzip.GzipFile(fileobj=cast("BinaryIO", self._packed), mode="rb")
 
     def go_on_in(self, file: BinaryIO) -> BinaryIO:
         """The text, from where it was left."""
-        self._descriptor = file.fileno()
+        self._packed.descriptor = file.fileno()
         return cast("BinaryIO", self._text)
-
-    def read(self, size: int) -> bytes:
-        """The next compressed bytes."""
-        data = os.pread(self._descriptor, size, self._at)
-        self._at += len(data)
-        return data
 
 
 class AuditFiles:

@@ -61,6 +61,7 @@ class Backlog(threading.Thread):
     ) -> None:
         self.stop()
         self.join()
+        self._error = None  # its traceback leads back here, and to the last rows (ADR 17)
         self._source.client.close()
         if self._file is not None:
             self._file.close()

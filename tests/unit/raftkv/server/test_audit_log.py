@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import gzip
 import os
 import random
@@ -159,3 +160,15 @@ def test_files_are_searched_by_the_times_of_their_lines(tmp_path: Path, seed: in
         pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
     found = (b"\n".join((*piece.lines, b"")) for piece in pieces if piece.lines)
     assert list(dict.fromkeys(found)) == days
+
+
+def test_a_search_leaves_nothing_to_the_collector(tmp_path: Path) -> None:
+    """A compressed file may be read for long enough to be frozen (ADR 17)."""
+    (tmp_path / "audit.log.1.gz").write_bytes(gzip.compress(b'{"method":"Put","key":"k"}\n'))
+    gc.collect()
+    gc.disable()
+    try:
+        assert AuditFiles(str(tmp_path / "audit.log")).search((b"k", b""), 0, 0, 0).lines
+        assert gc.collect() == 0
+    finally:
+        gc.enable()

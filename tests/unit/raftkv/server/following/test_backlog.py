@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import gc
 import queue
+import weakref
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -105,3 +108,22 @@ def test_who_waits_for_changes_hears_of_the_end(tmp_path: Path) -> None:
     with open_backlog(source, tmp_path) as waiting:
         waiting.stop()
         assert list(waiting.changes()) == []
+
+
+def test_one_that_failed_is_not_left_to_the_collector(tmp_path: Path) -> None:
+    """It lives long enough to be frozen, and its error would keep the last rows for ever (ADR 17)."""
+
+    class Lost(ScriptedSource):
+        def changes(self, *_: object) -> Iterator[Piece]:
+            raise OSError("gone")
+
+    def fail() -> weakref.ref[Backlog]:
+        with suppress(OSError), open_backlog(Lost(), tmp_path) as waiting:
+            next(waiting.changes())
+        return weakref.ref(waiting)
+
+    gc.disable()
+    try:
+        assert fail()() is None
+    finally:
+        gc.enable()
