@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -19,6 +20,8 @@ NO_ROOM: Final = (
     "the disk of {} has no room for a snapshot of the primary: free space there, or compact and "
     "defragment the primary"
 )
+_TURNS: Final[dict[Path, threading.Lock]] = {}
+"""One for each file: the thread of a former term may still have it, and deletes it when it ends."""
 
 
 class Download:
@@ -33,6 +36,7 @@ class Download:
         measure_free: Callable[[Path], int] = free_bytes,
     ) -> None:
         self._path = path
+        self._turn = _TURNS.setdefault(path, threading.Lock())
         self._clock = clock
         self._measure_free = measure_free
         self._pause_s = PAUSE_S
@@ -61,11 +65,12 @@ class Download:
             NotAppliedError: there is no room.
         """
         self.demand_room()
-        try:
-            self._save(save)
-            yield self._path
-        finally:
-            self._path.unlink(missing_ok=True)
+        with self._turn:
+            try:
+                self._save(save)
+                yield self._path
+            finally:
+                self._path.unlink(missing_ok=True)
 
     def _save(self, save: Callable[[Path], None]) -> None:
         folder = self._path.parent

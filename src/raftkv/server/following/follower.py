@@ -44,6 +44,7 @@ from raftkv.server.following.download import Download
 from raftkv.server.following.former_data import keep_former_data
 from raftkv.server.following.proposals import (
     DISK_FULL,
+    STOPPED,
     LoopHost,
     NotAppliedError,
     Proposals,
@@ -316,12 +317,13 @@ class Follower(threading.Thread):
         """
         backlog.demand()
         if self._is_over.is_set():  # it may have taken writes meanwhile, and retired again
-            raise NotAppliedError("this member follows no more")
+            raise NotAppliedError(STOPPED)
 
     def _load_copy(self, header: ResponseHeader, backlog: Backlog) -> int:
         """Read a snapshot first: what is here can be read until then. Returns its revision."""
         source, source_id = self._source.pin(header), header.cluster_id
-        with closing(source.client), self._download.fetch(source.save_snapshot) as snapshot:
+        save = partial(source.save_snapshot, is_over=self._is_over.is_set)
+        with closing(source.client), self._download.fetch(save) as snapshot:
             self._demand_going_on(backlog)
             standing = ask_loop(self._host, self._look)
             keep_former_data(self._host, standing, self._folder, snapshot.stat().st_size)

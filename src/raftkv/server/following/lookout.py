@@ -6,6 +6,7 @@ import logging
 import threading
 import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -208,7 +209,8 @@ class Lookout(threading.Thread):
         is_doubted, progress.are_users_doubted = progress.are_users_doubted, False
         try:
             if has_changed(self.source.client, here.auth, is_doubted=is_doubted):
-                with self._download.fetch(self.source.save_snapshot) as snapshot:
+                save = partial(self.source.save_snapshot, is_over=self._is_over.is_set)
+                with self._download.fetch(save) as snapshot:
                     users = read_users(snapshot)
                 command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
                 self._bring(here, command, is_whole=is_whole)

@@ -19,6 +19,7 @@ ALONE_BYTES: Final = 16 << 20
 """The next one waits for one that is larger: a leader takes only so much at once."""
 ANSWER_TIMEOUT_S: Final = 30.0
 NOT_LEADING: Final = "another member leads now"
+STOPPED: Final = "this member follows no more"
 DISK_FULL: Final = "the standby's disk is full: free space there, and it catches up by itself"
 T = TypeVar("T")
 

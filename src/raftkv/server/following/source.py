@@ -32,6 +32,7 @@ from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.course import NewCopyNeeded
+from raftkv.server.following.proposals import STOPPED, NotAppliedError
 from raftkv.server.settings.following import FollowSettings
 from raftkv.snapshot.source import check_hash
 
@@ -218,19 +219,26 @@ class Source:
         """For how many seconds leases were granted; those that have ended are missing."""
         return read_lease_times(self.client, lease_ids)
 
-    def save_snapshot(self, path: Path) -> None:
+    def save_snapshot(self, path: Path, is_over: Callable[[], bool]) -> None:
         """Write a snapshot to a file, and check that it is whole.
 
         Raises:
             DamagedDatabaseError: it is not.
+            NotAppliedError: ``is_over`` said so: the next leader needs the way to the primary.
         """
+
+        def write(piece: bytes) -> None:
+            if is_over():
+                raise NotAppliedError(STOPPED)
+            file.write(piece)
+
         path.unlink(missing_ok=True)
         with path.open("xb") as file:
             if self._seen is None:
-                self.client.snapshot(file.write)
+                self.client.snapshot(write)
             else:
                 metadata = self.client.metadata()
-                receive_snapshot(self._dial(), file.write, metadata)
+                receive_snapshot(self._dial(), write, metadata)
         check_hash(path)
 
     def has_compacted(self, revision: int) -> bool:

@@ -1,9 +1,11 @@
-"""Snapshots of the primary on a disk without room."""
+"""Snapshots of the primary on a disk without room, and while the leader changes."""
 
 from __future__ import annotations
 
 import errno
+from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -11,7 +13,10 @@ import pytest
 
 from raftkv.disk_answers import RESERVE_BYTES
 from raftkv.server.following.download import Download
-from raftkv.server.following.proposals import NotAppliedError
+from raftkv.server.following.proposals import STOPPED, NotAppliedError
+from raftkv.server.following.source import Source
+from raftkv.server.settings.following import FollowSettings
+from tests.kit.strict_server import Line, StrictServer
 
 
 @dataclass
@@ -50,3 +55,25 @@ def test_other_errors_stay_what_they_are(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(OSError, match="refused"), download.fetch(disk.save):
             pass
+
+
+def test_the_thread_of_a_later_term_waits_for_the_file(tmp_path: Path) -> None:
+    """The former one would delete it when it ends."""
+    former, later, other = (Download(tmp_path / name) for name in ("copy", "copy", "users"))
+    with former.fetch(Disk(0).save):
+        assert later._turn.locked()
+        assert not other._turn.locked()
+    assert not later._turn.locked()
+
+
+def test_one_that_is_not_wanted_any_more_ends_at_its_next_piece(tmp_path: Path) -> None:
+    with StrictServer(Line.answer) as server:
+        source = Source(FollowSettings((server.url,)))
+        save = partial(source.save_snapshot, is_over=lambda: True)
+        with (
+            closing(source.client),
+            pytest.raises(NotAppliedError, match=STOPPED),
+            Download(tmp_path / "spool").fetch(save),
+        ):
+            pass
+    assert not list(tmp_path.iterdir())
