@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from etcd_charm.workload.engines import etcd_log
-from kvclient import Client
+from etcdwire.messages import RangeRequest
+from kvclient import Client, KvClientError
 from tests.kit.servers import Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
@@ -53,4 +55,40 @@ def test_a_member_that_joins_the_survivor_has_its_last_write(tmp_path: Path) -> 
                 assert len(client.get_prefix(b"last")) == 1, member.name
     finally:
         for member in (survivor, lost, joiner):
+            member.kill()
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not here")
+def test_a_learner_goes_on_alone(tmp_path: Path) -> None:
+    """It may have writes that the voters which are left lack."""
+    lost, survivor = (make_member(tmp_path, name) for name in "ab")
+
+    def has_write() -> bool:
+        with suppress(KvClientError), Client([survivor.client_url], timeout_s=1) as client:
+            return client.range(RangeRequest(key=b"last", serializable=True)).count == 1
+        return False
+
+    try:
+        lost.arguments += [f"--initial-cluster=a={lost.peer_url}"]
+        lost.start()
+        wait_for(lambda: is_healthy(lost.client_url), 20, "the cluster serves")
+        with Client([lost.client_url]) as client:
+            client.member_add([survivor.peer_url], is_learner=True)
+            client.put(b"last", b"acknowledged")
+        survivor.arguments += [f"--initial-cluster=a={lost.peer_url},b={survivor.peer_url}"]
+        survivor.arguments += ["--initial-cluster-state=existing"]
+        survivor.start()
+        wait_for(has_write, 20, "the learner has caught up")
+        lost.kill()
+        survivor.kill()
+
+        etcd_log.commit_all(tmp_path / "b")
+        survivor.arguments += ["--force-new-cluster"]
+        survivor.start()
+        wait_for(lambda: is_healthy(survivor.client_url), 20, "the survivor serves")
+        with Client([survivor.client_url]) as client:
+            assert len(client.get_prefix(b"last")) == 1
+            assert [(one.name, one.is_learner) for one in client.member_list()] == [("b", False)]
+    finally:
+        for member in (survivor, lost):
             member.kill()

@@ -46,7 +46,10 @@ def state(term, commit):
 
 
 def forced(term, commit):
-    return state(term + TERM_LEAP, commit)
+    """Return what follows the entries that are kept: the member's promotion, committed."""
+    term, context = term + TERM_LEAP, b'{"id": %d, "isPromote": true}' % OWN
+    change = b"\x18" + encode_varint(OWN) + b"\x22" + encode_varint(len(context)) + context
+    return (2, pack(1, term, commit + 1, change)), state(term, commit + 1)
 
 
 def snapshot(term, index):
@@ -99,10 +102,10 @@ def test_the_log_is_committed_up_to_what_is_torn(paths, tmp_path, segment):
     engine, file = EtcdEngine(paths), store(tmp_path, segment)
     assert engine.read_position(tmp_path) == LogPosition(2, 9)
     engine.keep_whole_log(tmp_path)
-    assert file.read_bytes() == frames(*BEGINNING, forced(2, 9))
+    assert file.read_bytes() == frames(*BEGINNING, *forced(2, 9))
     kept = b"".join(torn.read_bytes() for torn in file.parent.glob("*.torn"))
     assert kept == segment[WHOLE:].rstrip(b"\0")
-    assert engine.read_position(tmp_path) == LogPosition(2, 9)
+    assert engine.read_position(tmp_path) == LogPosition(2 + TERM_LEAP, 10)
 
 
 @pytest.mark.parametrize(
@@ -122,13 +125,13 @@ def test_only_what_the_member_can_go_on_with_is_committed(paths, tmp_path, recor
     engine, file = EtcdEngine(paths), store(tmp_path, frames(*BEGINNING, *records))
     assert engine.read_position(tmp_path) == LogPosition(*end)
     engine.keep_whole_log(tmp_path)
-    assert file.read_bytes() == frames(*BEGINNING, *records, forced(end[0], commit))
+    assert file.read_bytes() == frames(*BEGINNING, *records, *forced(end[0], commit))
 
 
 def test_the_last_entry_may_be_in_the_segment_before(paths, tmp_path):
     file = store(tmp_path, frames(entry(1, 1)), frames(*BEGINNING), frames(state(2, 7)))
     EtcdEngine(paths).keep_whole_log(tmp_path)
-    assert file.read_bytes() == frames(state(2, 7), forced(2, 9))
+    assert file.read_bytes() == frames(state(2, 7), *forced(2, 9))
 
 
 @pytest.mark.parametrize("at", [WHOLE, WHOLE + 8])

@@ -6,6 +6,9 @@ A forced start cuts off what is above the commit index in the log. etcd does not
 after a crash its database may have entries that are cut off. Members that join then replay the log,
 and differ from the survivor for ever. So the index is set to the end of the log before (ADR 11).
 
+A forced start of a learner removes all voters, and etcd then panics at every start. So the log gets a
+promotion of its member first. etcd skips that entry if the member votes already.
+
 A segment is a sequence of frames (etcd's server/storage/wal/encoder.go): eight bytes, little endian,
 then a record in protobuf, then padding. The lower seven bytes are the length of the record, and the
 lowest three bits of the eighth that of the padding. Zeros follow the last frame. Each record has the
@@ -14,6 +17,7 @@ CRC-32C of the data of all records up to itself.
 
 from __future__ import annotations
 
+import json
 import os
 from dataclasses import field
 from functools import cache
@@ -34,8 +38,8 @@ METADATA, ENTRY, STATE, SNAPSHOT = 1, 2, 3, 5
 """Kinds of records."""
 CHANGE_OF_MEMBERS: Final = 1
 """A kind of entry."""
-REMOVAL: Final = 1
-"""A kind of such a change."""
+ADDITION, REMOVAL = 0, 1
+"""Kinds of such changes. A promotion is an addition whose context says so."""
 SEGMENTS_READ: Final = 2
 """The last one may have no entry yet. Each begins with the member's id and state."""
 TERM_LEAP: Final = 1_000_000
@@ -68,6 +72,7 @@ class _Entry(Message):
 class _Change(Message):
     kind: int = of(2, "int64")
     member_id: int = of(3, "uint64")
+    context: bytes = of(4, "bytes")
 
 
 @changeable
@@ -134,19 +139,25 @@ def read_end(data: Path) -> LogPosition:
 
 
 def commit_all(data: Path) -> None:
-    """Record all entries as committed, up to one that would remove this member, and raise the term.
+    """Record all entries as committed, up to one that would remove this member, and then its promotion.
 
-    A damaged log stays as it is, for etcd to refuse.
+    The term rises. A damaged log stays as it is, for etcd to refuse.
     """
     log = _read_log(data)
     if log.is_damaged or not log.end.index:
         return
     before_removal = (index - 1 for index in log.removals if index > log.state.commit)
-    commit = max(log.state.commit, min((log.end.index, *before_removal)))
-    state = encode(_State(max(log.state.term, log.end.term) + TERM_LEAP, log.state.vote, commit))
-    record = encode(_Record(STATE, _continue_crc(log.crc, state), state))
-    padding = -len(record) % HEAD_BYTES
-    head = len(record).to_bytes(7, "little") + bytes([0x80 | padding if padding else 0])
+    index = max(log.state.commit, min((log.end.index, *before_removal))) + 1
+    term = max(log.state.term, log.end.term) + TERM_LEAP
+    context = json.dumps({"id": log.member_id, "isPromote": True}).encode()
+    promotion = encode(_Change(ADDITION, log.member_id, context))
+    frames, crc = b"", log.crc
+    for kind, content in (
+        (ENTRY, encode(_Entry(CHANGE_OF_MEMBERS, term, index, promotion))),
+        (STATE, encode(_State(term, log.state.vote, index))),
+    ):
+        crc = _continue_crc(crc, content)
+        frames += _frame(_Record(kind, crc, content))
     last = list_segments(data)[-1]
     with last.open("r+b") as stream:
         stream.seek(log.offset)
@@ -154,9 +165,16 @@ def commit_all(data: Path) -> None:
             last.with_suffix(f".{log.offset}.torn").write_bytes(torn)
         stream.truncate(log.offset)
         stream.seek(log.offset)
-        stream.write(head + record + bytes(padding))
+        stream.write(frames)
         stream.flush()
         os.fsync(stream.fileno())
+
+
+def _frame(record: _Record) -> bytes:
+    body = encode(record)
+    padding = -len(body) % HEAD_BYTES
+    head = len(body).to_bytes(7, "little") + bytes([0x80 | padding if padding else 0])
+    return head + body + bytes(padding)
 
 
 def _read_log(data: Path) -> _Log:
