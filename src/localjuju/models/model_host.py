@@ -20,6 +20,7 @@ from localjuju.machines.network import Network
 from localjuju.machines.nspawn import Container
 from localjuju.machines.unmounting import Unmounter
 from localjuju.machines.volumes import Volumes
+from localjuju.paths import AGENTS, unit_tag
 from localjuju.records import deployment
 from localjuju.records.book import Book
 from localjuju.records.entities import Status, Storage
@@ -219,6 +220,9 @@ class ModelHost:
             agent = self.agents.pop(unit_name, None)
             if agent is not None:
                 agent.leave()
+                if not unused:  # as Juju's deployer does; charms tell by it who shares a machine
+                    folder = agent.in_machine(f"{AGENTS}/{unit_tag(unit_name)}")
+                    shutil.rmtree(folder, ignore_errors=True)
         if agent is not None:
             agent.abandon()
         if unused:

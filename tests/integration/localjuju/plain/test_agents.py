@@ -400,6 +400,20 @@ def test_removed_by_force_in_the_middle_of_a_hook(lab: Lab) -> None:
     assert log == ""
 
 
+@pytest.mark.parametrize("words", [(), ("--force",)])
+def test_a_removed_unit_leaves_no_agent_on_a_machine_that_stays(
+    lab: Lab, words: tuple[str, ...]
+) -> None:
+    deploy(lab)
+    lab("add-unit", "barge", "--to", "0")
+    lab.settle()
+    folder = lab.inside("barge/1")
+    lab("remove-unit", "barge/1", "--no-prompt", *words)
+    lab.wait(lambda records: "barge/1" not in records.units)
+    assert not folder.exists()
+    assert lab.inside("barge/0").is_dir()
+
+
 def test_removed_by_force_while_a_hook_is_prepared(lab: Lab) -> None:
     """Between its preparation and its context: nothing to complain of, the agent just ends."""
     deploy(lab)
