@@ -216,6 +216,8 @@ class PeerUnit:
     """Whether the disk of its data takes no more: it is full, or read-only."""
     has_not_started: bool = False
     """Its member tries to start with the present files, and has not come to answer."""
+    is_detached: bool = False
+    """Its storage was detached: another unit may have it by now."""
     reached: frozenset[str] = frozenset()
     """The URLs to which other members are about to move, and that take its connections."""
 

@@ -91,6 +91,27 @@ def test_data_of_another_unit_starts_only_once_the_older_units_are_heard(
     assert starts or "waiting for etcd/1, etcd/2 to say" in plan.waiting.reason
 
 
+@pytest.mark.parametrize(
+    ("listed", "starts"), [((), False), ((1, 2), False), ((1, 2, 5), True), ((1, 7), True)]
+)
+def test_data_of_another_unit_does_not_start_beside_members_that_may_have_gone_on(listed, starts):
+    """They are cut off, or have no quorum. Unit 5 is gone, and unit 7 has the storage."""
+    known, unit = all_new(shown=True, with_member=True), UnitName("etcd/7")
+    voters = (member(number, is_reachable=number == 1) for number in listed)
+    known = dataclasses.replace(
+        known,
+        unit=unit,
+        engine=EngineFacts(data=DataState.OURS, is_homeless=True),
+        units_known=frozenset({unit, *(peer.unit for peer in known.peers)}),
+        view=view(*voters, has_quorum=False) if listed else None,
+    )
+    plan = decide(known)
+    assert plan.steps == ((StartMember(),) if starts else ())
+    assert starts or "waiting for etcd/1, etcd/2 to say" in plan.waiting.reason
+    detached = tuple(dataclasses.replace(peer, is_detached=True) for peer in known.peers)
+    assert decide(dataclasses.replace(known, peers=detached)).steps == (StartMember(),)
+
+
 def test_a_unit_that_leaves_may_have_the_only_copy_of_the_data():
     """It does not answer for a while: nobody is to found an empty cluster in its place."""
     known = all_new(shown=True, with_member=True)

@@ -10,7 +10,7 @@
 The others then find that they are not on the list: they move their data aside and join again. Until
 they have seen the list they stay stopped, because together they may be a majority of the former one.
 A unit that is in the model and does not answer may hold a fresher log, so the rebuild waits for it
-until it answers or is removed by force. So members that come back later never have a majority.
+until it answers or is removed by force. So units that come back later never have a majority.
 
 Only logs that this cluster can continue from count. A unit that was paused during a restore still
 has the former cluster's, whose terms say nothing here.
