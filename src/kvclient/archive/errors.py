@@ -2,6 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+from etcdwire.errors import AUTH_OLD_REVISION, TOO_MANY_REQUESTS
+from kvclient.errors import KvClientError
+
+_PASSING: Final = (AUTH_OLD_REVISION.message, TOO_MANY_REQUESTS.message)
+
+
+def is_passing(error: KvClientError) -> bool:
+    """Whether a refusal says nothing of the request: users changed at that moment, or a member is busy."""
+    return error.message in _PASSING
+
 
 class ArchiveError(Exception):
     """The archive cannot go on, or does not have what is asked for."""

@@ -14,7 +14,7 @@ from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, change_of, lease_of, revision_of, rows_of
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
-from kvclient.archive.errors import ArchiveError, DivergedError
+from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
 from kvclient.archive.phases import read_grants, read_part
 from kvclient.archive.sparing import Due, is_lagging, spare_leader
 from kvclient.client import Client
@@ -27,6 +27,8 @@ ANSWERS_MAX: Final = 64
 """Waiting to be taken; then the watch is not read until there is room, and the cluster waits."""
 PAUSE_S: Final = 0.5
 """Before a watch that ended is opened again."""
+REFUSALS_MAX: Final = 120
+"""In a row, of those that usually pass: a token that was issued elsewhere stays old for good."""
 LOOK_S: Final = 0.5
 """Between two looks at the cluster: they date changes, and show that it was restored."""
 Batch = tuple[list[Row], set[int]]
@@ -159,6 +161,7 @@ class Following:
         self._looked_s = 0.0
         """When the cluster was asked for its revision."""
         self._due = Due()
+        self._refusals = 0
 
     def stop(self) -> None:
         """End ``run`` soon, from any thread."""
@@ -182,14 +185,22 @@ class Following:
                     self._finish()
                     self._report(self._collector.skip(error.compact_revision))
                 except Unavailable:
-                    self._is_over.wait(PAUSE_S)
-                    if self._measure_wait() <= 0:  # nobody knows whether the cluster comes back
-                        self._finish()
+                    self._pause()
                     self._renew_login()
+                except KvClientError as error:
+                    self._refusals += 1
+                    if not is_passing(error) or self._refusals > REFUSALS_MAX:
+                        raise
+                    self._pause()
         except RequestError:
             self._report_rest()
             raise
         finally:
+            self._finish()
+
+    def _pause(self) -> None:
+        self._is_over.wait(PAUSE_S)
+        if self._measure_wait() <= 0:  # nobody knows whether the cluster comes back
             self._finish()
 
     def _report_rest(self) -> None:
@@ -205,7 +216,7 @@ class Following:
     def _renew_login(self) -> None:
         """An etcd that was restored gives no answer to a token from before. No segment waits for this."""
         if self._collector.wait_s is None and not self._is_over.is_set():
-            with contextlib.suppress(Unavailable):
+            with contextlib.suppress(KvClientError):  # the next call logs in, and hears why not
                 self._client.log_in_again()
 
     def _look(self) -> bool:
@@ -215,6 +226,7 @@ class Following:
         """
         self._looked_s = time.monotonic()
         cluster_id, look, retirement = look_at_any(self._client)
+        self._refusals = 0
         self._collector.see(cluster_id, look)
         self._ask_for_leases()
         if retirement is not None and self._collector.next_revision > look.revision:

@@ -14,6 +14,7 @@ from etcdwire import messages as m
 from etcdwire.changes.rows import is_of_no_key, key_of, revision_of
 from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.protobuf import decode
+from kvclient.archive.errors import is_passing
 from kvclient.archive.folder import list_spans
 from kvclient.errors import RequestError
 
@@ -70,12 +71,15 @@ def has_other_keys(
 
     Raises:
         Unavailable: the cluster does not answer.
+        RequestError: it refuses for the moment.
     """
     last, keys = read_newest_keys(folder, is_wanted, until)
     for key, row in keys.items():
         try:
             found = client.range(m.RangeRequest(key, revision=last)).kvs
-        except RequestError:
+        except RequestError as error:
+            if is_passing(error):
+                raise
             return False  # compacted, retired or not allowed: who reads on hears of that
         if found != ([row] if row else []):
             return True

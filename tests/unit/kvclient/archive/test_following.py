@@ -11,13 +11,16 @@ from etcdwire import messages as m
 from etcdwire.changes import rows as change_rows
 from etcdwire.changes.rows import rows_of
 from etcdwire.changes.segments import decode_segment
+from etcdwire.errors import AUTH_OLD_REVISION, PERMISSION_DENIED, TOO_MANY_REQUESTS, ApiError
 from etcdwire.hot import encode_tombstone
 from etcdwire.protobuf import encode
-from kvclient.archive import ArchiveError
+from kvclient import Client, RequestError
+from kvclient.archive import ArchiveError, following
 from kvclient.archive.collector import ASKS_MAX, Collector
 from kvclient.archive.errors import DivergedError
-from kvclient.archive.following import RowCursor
+from kvclient.archive.following import REFUSALS_MAX, Following, RowCursor
 from raftkv.lease.lessor import UNKNOWN_TTL_S
+from tests.kit.strict_server import Line, StrictServer
 
 
 def test_more_changes_than_can_be_numbered_end_it_with_the_remedy(
@@ -91,3 +94,32 @@ def test_a_standby_is_not_asked_for_ever_for_a_lease_that_has_the_guessed_time()
         assert collector.list_new_leases() == [5]
         collector.learn({5: UNKNOWN_TTL_S}, [5])
     assert not collector.list_new_leases()
+
+
+@pytest.mark.parametrize(
+    ("refusal", "looks"),
+    [
+        (AUTH_OLD_REVISION, REFUSALS_MAX + 2),
+        (TOO_MANY_REQUESTS, REFUSALS_MAX + 2),
+        (PERMISSION_DENIED, 1),
+    ],
+)
+def test_refusals_that_may_pass_end_it_only_if_they_do_not(
+    refusal: ApiError, looks: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An etcd refuses a read during which users changed. Here one look in between is answered."""
+    monkeypatch.setattr(following, "PAUSE_S", 0)
+
+    def behave(line: Line, stream_id: int) -> None:
+        if len(server.calls) in (1, 4):
+            line.answer(stream_id)
+        else:
+            line.fail(stream_id, refusal.code, refusal.message)
+
+    with (
+        StrictServer(behave) as server,
+        Client([server.url]) as client,
+        pytest.raises(RequestError, match=refusal.message),
+    ):
+        Following(client, Collector(8), lambda *_: None, print).run()
+    assert len(server.calls) == 2 * looks + 2, "a refused look is followed by a question why"

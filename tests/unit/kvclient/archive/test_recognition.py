@@ -10,7 +10,10 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.changes.rows import rows_of
 from etcdwire.changes.segments import SegmentBuilder, name_segment
-from kvclient.archive.recognition import read_newest_keys
+from etcdwire.errors import AUTH_OLD_REVISION
+from kvclient import Client, RequestError
+from kvclient.archive.recognition import has_other_keys, read_newest_keys
+from tests.kit.strict_server import Line, StrictServer
 
 
 @pytest.mark.parametrize("seed", range(60))
@@ -34,3 +37,19 @@ def test_what_is_told_is_true_whatever_overlaps_lacks_or_is_damaged(
     assert last == 40
     assert keys
     assert keys == {key: state[key] for key in keys}
+
+
+def test_a_change_of_users_does_not_pass_for_equal_keys(tmp_path: Path) -> None:
+    builder = SegmentBuilder(1)
+    builder.add(list(rows_of([m.Event(0, m.KeyValue(b"k", 2, 2, 1))])), 0, is_late=False)
+    (tmp_path / name_segment(2, 2)).write_bytes(builder.finish({}))
+
+    def refuse(line: Line, stream_id: int) -> None:
+        line.fail(stream_id, AUTH_OLD_REVISION.code, AUTH_OLD_REVISION.message)
+
+    with (
+        StrictServer(refuse) as server,
+        Client([server.url]) as client,
+        pytest.raises(RequestError, match="auth store is old"),
+    ):
+        has_other_keys(client, tmp_path)
