@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from kvclient.archive.changes import pull_changes
+from raftkv.auth.state import AuthState
 from raftkv.disk_answers import allocate, free_bytes
+from raftkv.server.following import users
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import (
     ROOT,
@@ -254,3 +256,18 @@ def test_a_primary_that_is_replaced_while_it_refuses_the_standby_is_compared(
             board.switch(twin.endpoints[0])
             wait_for(lambda: promote(ours) == 0, 60, "it takes over")
             assert (client.get("a"), client.user_list()) == (b"bob", ("bob", "root"))
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_the_role_root_costs_no_snapshot_after_a_break(engine: str, tmp_path: Path) -> None:
+    """Newer servers show rights of it that they do not store. Without users no size matters."""
+    snapshot = tmp_path / "snapshot.db"
+    with Cluster(engine, tmp_path) as primary, primary.client() as source:
+        source.role_add("root")
+        source.role_add("reader")
+        with snapshot.open("wb") as file:
+            source.snapshot(file.write)
+        auth = AuthState.load((row.key, row.value) for row in users.read_users(snapshot))
+        assert not users.has_changed(source, auth, is_doubted=True)
+        del auth.roles["root"]
+        assert users.has_changed(source, auth, is_doubted=True)

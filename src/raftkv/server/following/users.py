@@ -8,7 +8,7 @@ from etcdwire import messages as m
 from etcdwire.errors import AUTH_FAILED, AUTH_NOT_ENABLED, Code
 from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
 from kvclient import Client, RequestError
-from raftkv.auth.state import AuthState
+from raftkv.auth.state import ROOT, AuthState
 from raftkv.bbolt.reader import Database
 from raftkv.server.following.comparison import READ_BYTES_MAX
 from raftkv.snapshot import etcd_form as form
@@ -51,6 +51,8 @@ def _has_other_rights(client: Client, auth: AuthState) -> bool:
         name: {(p.key, p.range_end, p.permType) for p in role.keyPermission}
         for name, role in auth.roles.items()
     }
+    if ROOT in roles and ROOT in ours:  # it is shown with all rights, whatever was granted to it
+        roles[ROOT] = ours[ROOT]
     return roles != ours
 
 
