@@ -140,7 +140,8 @@ class AuditFiles:
                 status = path.stat()
             except OSError:
                 continue
-            if stat.S_ISREG(status.st_mode) and status.st_mtime * 1000 >= since_ms:
+            is_wanted = stat.S_ISREG(status.st_mode) and status.st_mtime * 1000 >= since_ms
+            if is_wanted and not _has_original(path, status):
                 number = status.st_ino ^ _hash_head(path) << 31
                 # Of two that begin alike, the smaller one may be a part of the other.
                 place = _find_begin(path, status), status.st_size, status.st_mtime_ns
@@ -151,13 +152,35 @@ class AuditFiles:
         return list(files.items())
 
 
+def _has_original(path: Path, status: os.stat_result) -> bool:
+    """Whether an archive lies beside the file that it is made of: then it may be unfinished.
+
+    A file that is newer than its archive may be unfinished itself, as while gunzip writes it.
+    """
+    if path.suffix != ".gz":
+        return False
+    original = path.with_suffix("")
+    try:
+        other = original.stat()
+    except OSError:
+        return False
+    is_older = stat.S_ISREG(other.st_mode) and other.st_mtime_ns <= status.st_mtime_ns
+    return is_older and _read_begin(path) in (b"", _read_begin(original))
+
+
 def _find_begin(path: Path, status: os.stat_result) -> bytes:
     """The time of a file's first line, or else its own. That is the present for one that was copied."""
+    own = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(status.st_mtime))
+    return _read_begin(path) or own.encode()
+
+
+def _read_begin(path: Path) -> bytes:
+    """The time of a file's first line, if it can be read."""
     with contextlib.suppress(OSError, EOFError, zlib.error), path.open("rb") as opened:
         file = gzip.GzipFile(fileobj=opened) if path.suffix == ".gz" else opened
         if found := _TIME.search(file.read(BEGIN_BYTES)):
             return found[1]
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(status.st_mtime)).encode()
+    return b""
 
 
 def _hash_head(path: Path) -> int:

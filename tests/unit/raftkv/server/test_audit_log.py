@@ -63,6 +63,43 @@ def test_a_file_with_two_names_is_searched_once(tmp_path: Path, link: Any, name:
     assert [line for piece in pieces for line in piece.lines] == lines
 
 
+def search_all(log: Path, since_s: int = 0) -> tuple[list[bytes], list[str]]:
+    """The lines of the key ``k``, and the files that are damaged."""
+    files, wanted, since_ms = AuditFiles(str(log)), (b"k", b""), since_s * 1000
+    pieces = [files.search(wanted, since_ms, 0, 0)]
+    while (last := pieces[-1]).next_file_id:
+        pieces.append(files.search(wanted, since_ms, last.next_file_id, last.next_offset))
+    lines = [line for piece in pieces for line in piece.lines]
+    return lines, [piece.damaged for piece in pieces if piece.damaged]
+
+
+@pytest.mark.parametrize("size", [0, 10, 3000, None])
+def test_an_archive_that_is_being_written_is_left_out(tmp_path: Path, size: int | None) -> None:
+    """The original goes only when logrotate has finished."""
+    line = b'{"time":"2027-01-01T12:00:00.000Z","method":"Put","key":"k","revision":%d}'
+    lines = [line % number for number in range(3000)]
+    log, original, archive = (tmp_path / f"audit.log{end}" for end in ("", ".1", ".1.gz"))
+    original.write_bytes(b"\n".join(lines))
+    archive.write_bytes(gzip.compress(original.read_bytes())[:size])
+    os.utime(original, (NOON_S, NOON_S))
+    os.utime(archive, (NOON_S, NOON_S + 9))
+    assert search_all(log) == (lines, [])
+    assert search_all(log, NOON_S + 1) == ([], [])
+
+
+@pytest.mark.parametrize(("day", "written_s"), [(1, NOON_S + 9), (2, NOON_S - 9)])
+def test_an_archive_is_read_beside_a_part_of_it_or_another_file(
+    tmp_path: Path, day: int, written_s: int
+) -> None:
+    line = b'{"time":"2027-01-0%dT12:00:00.00%dZ","method":"Put","key":"k"}'
+    log, plain, archive = (tmp_path / f"audit.log{end}" for end in ("", ".1", ".1.gz"))
+    archive.write_bytes(gzip.compress(line % (1, 1) + b"\n" + line % (1, 2)))
+    plain.write_bytes(line % (day, 1))
+    os.utime(archive, (NOON_S, NOON_S))
+    os.utime(plain, (NOON_S, written_s))
+    assert line % (1, 2) in search_all(log)[0]
+
+
 def test_an_archive_of_another_kind_is_named(tmp_path: Path) -> None:
     (tmp_path / "audit.log.1.xz").write_bytes(b"\xfd7zXZ\0")
     found = AuditFiles(str(tmp_path / "audit.log")).search((b"k", b""), 0, 0, 0)
