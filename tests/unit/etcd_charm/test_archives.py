@@ -396,6 +396,16 @@ def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, t
     assert list_spans(tmp_path) == [Span(41, 50)]
 
 
+def test_a_snapshot_that_was_renamed_without_its_ending_needs_its_key(store):
+    name = "app/keep.tar.gz"
+    store.objects[name] = b"".join(encryption.encrypt([b"data"], KEY, bytes(16)))
+    store.places[name] = format_place(1, 25, 25)
+    for key in (KEY, KEY + "x", ""):
+        archive = ArchiveStore(store, "app", key)
+        found = archive.list_restorable()[0]
+        assert (found.base.snapshot_id, archive.has_key(found)) == (name, key == KEY)
+
+
 @pytest.mark.parametrize("key", ["", KEY])
 @pytest.mark.parametrize("left", [0, -3])
 def test_a_snapshot_needs_no_damaged_changes_that_it_has_itself(store, tmp_path, key, left):

@@ -295,8 +295,9 @@ def test_a_fresh_application_with_the_key_restores_what_is_encrypted(bench):
     state = with_key(state, {"key": PHRASE})
     act(b, state, "verify-snapshot", id="x/b.tar.gz")
     act(b, state, "restore", id="x/a.tar.gz.enc")
-    assert b.engine.store.keys == ["", PHRASE]
     assert b.engine.restored[-1].source.read_bytes() == b"data"
+    act(b, with_key(state, {"key": "tiny"}), "verify-snapshot", id="x/b.tar.gz")
+    assert b.engine.store.keys == [PHRASE, PHRASE, ""], "a renamed one may need the key"
 
 
 @pytest.mark.parametrize(

@@ -262,6 +262,19 @@ def test_what_is_encrypted_lies_there_unreadable_and_comes_back(archive):
             store.get(snapshot_id, io.BytesIO(), KEY)
 
 
+def test_what_is_encrypted_comes_back_under_any_name(archive):
+    with keeping() as (endpoint, objects):
+        store = object_store.ObjectStore(Bucket("backups", "a", "s", endpoint))
+        store.put(archive, "prod-etcd", KEY)
+        (path,) = objects
+        objects[path.replace(f"{archive.name}.enc", "keep.tar.gz")] = objects[path]
+        back = io.BytesIO()
+        store.get("prod-etcd/keep.tar.gz", back, KEY)
+        assert back.getvalue() == b"data"
+        with pytest.raises(NeedsOperator, match=r"gz is encrypted .* option snapshot-key"):
+            store.get("prod-etcd/keep.tar.gz", io.BytesIO())
+
+
 def test_what_is_not_encrypted_stays_readable_with_a_key(archive):
     with keeping() as (endpoint, _):
         store = object_store.ObjectStore(Bucket("backups", "a", "s", endpoint))

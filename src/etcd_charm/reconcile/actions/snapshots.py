@@ -39,7 +39,12 @@ from etcd_charm.reconcile.actions.context import (
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
-from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
+from etcd_charm.reconcile.relations.backups import (
+    choose_folder,
+    find_key_problem,
+    read_bucket,
+    read_snapshot_key,
+)
 from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
@@ -374,7 +379,9 @@ class SnapshotActions:
         store = self._open_store()
         if store is None:
             raise ActionRefused("id= is for snapshots in a bucket: relate s3-parameters first")
-        key = read_snapshot_key(self.context.charm) if is_encrypted(snapshot_id) else ""
+        # A renamed one may be encrypted as well; one that is not needs no usable key.
+        reads_key = is_encrypted(snapshot_id) or not find_key_problem(self.context.charm)
+        key = read_snapshot_key(self.context.charm) if reads_key else ""
         if is_encrypted(snapshot_id) and not key:
             raise ActionRefused(
                 f"{snapshot_id} is encrypted: set the option snapshot-key to its secret"

@@ -340,8 +340,11 @@ class ArchiveStore:
     def _find_closed(self, found: Restorable) -> str:
         """Return the first of a snapshot and its later changes that has another key; empty if none."""
         later = (found.segments[span] for span in found.chain if span.last > found.base.revision)
-        names = (found.base.snapshot_id, *later)
-        asked = [name for name in names if name.endswith(ENCRYPTED) and name not in self._opened]
+        snapshot_id = found.base.snapshot_id
+        names = [name for name in (snapshot_id, *later) if name.endswith(ENCRYPTED)]
+        if snapshot_id not in names and not is_dated(Path(snapshot_id).name):
+            names.insert(0, snapshot_id)  # it may have lost its ending when it was renamed
+        asked = [name for name in names if name not in self._opened]
         for name, start in self._objects.read_all(asked, encryption.HEADER_BYTES):
             if encryption.has_another_key(start, self._key):
                 return name

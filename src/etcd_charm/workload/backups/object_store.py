@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime, timedelta, timezone
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import IO, Any, BinaryIO, Final, cast
 from urllib.parse import unquote, urlsplit
@@ -276,7 +276,7 @@ class ObjectStore(SnapshotStore):
                 client.remove_object(self._bucket.name, self._name(snapshot_id))
 
     def get(self, snapshot_id: str, target: IO[bytes], key: str = "") -> None:
-        """Write a snapshot to an open file, decrypted if its name says that it is encrypted.
+        """Write a snapshot to an open file, decrypted if it is encrypted: a copy may have any name.
 
         Raises:
             NeedsOperator: it is not there, came back changed, or has another key.
@@ -285,8 +285,11 @@ class ObjectStore(SnapshotStore):
         with self._connect() as client:
             answer = client.get_object(self._bucket.name, self._name(snapshot_id))
             try:
-                pieces = answer.stream(PIECE_BYTES)
-                if is_encrypted(snapshot_id):
+                stream, start = answer.stream(PIECE_BYTES), b""
+                while len(start) < len(encryption.MAGIC) and (piece := next(stream, b"")):
+                    start += piece
+                pieces: Iterable[bytes] = chain((start,), stream)
+                if is_encrypted(snapshot_id) or start.startswith(encryption.MAGIC):
                     pieces = encryption.decrypt(pieces, key)
                 for piece in pieces:
                     digest.update(piece)
