@@ -436,8 +436,8 @@ class Driver:
         leader = self.replica.leader_id
         _LOG.info("raft term %d, leader %x", self.replica.term, leader)
         notify_failed(Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self.figures)
-        for peer in self.figures.peers.values():  # a later term's answer would make it a long trip
-            peer.beat_sent_at = peer.append_sent_at = 0.0
+        for peer in self.figures.peers.values():
+            peer.forget_unanswered()
         if leader != NO_MEMBER:
             self.tell_time()
             self.figures.leader_changes += 1

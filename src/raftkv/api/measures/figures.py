@@ -147,6 +147,10 @@ class PeerFigures:
     appends: deque[float] = field(default_factory=lambda: deque(maxlen=LATEST_MAX))
     """Seconds from an append to its acknowledgement, the newest last."""
 
+    def forget_unanswered(self) -> None:
+        """An answer over a later connection, or in a later term, does not tell how long the way is."""
+        self.beat_sent_at = self.append_sent_at = 0.0
+
 
 @changeable
 class Figures:

@@ -316,11 +316,8 @@ class Peers:
             peer.append_sent_at = 0.0
 
     def peer_lost(self, member_id: MemberId) -> None:
-        """The connection to a peer broke. What was sent by it is not waited for: no answer tells how
-        long the way is.
-        """
-        peer = self.figures.peer(member_id)
-        peer.beat_sent_at = peer.append_sent_at = 0.0
+        """The connection to a peer broke. What was sent by it is not waited for."""
+        self.figures.peer(member_id).forget_unanswered()
         self.feed(Unreachable(member_id))
 
     def peer_level(self, member_id: MemberId, level: int) -> None:
