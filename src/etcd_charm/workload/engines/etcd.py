@@ -124,9 +124,9 @@ class EtcdEngine(Engine):
         if not note.is_file():
             return
         major, minor = parse_version(note.read_text())
-        if parse_version(version) > (major, minor) and self._is_alone():
-            return
-        if parse_version(version) not in ((major, minor), (major, minor + 1)):
+        wanted = parse_version(version)
+        is_step = wanted in ((major, minor), (major, minor + 1))
+        if not (is_step or (wanted > (major, minor) and self._is_alone())):
             raise NeedsOperator(
                 f"the cluster has version {major}.{minor} and cannot go to etcd {version}, only to "
                 f"{major}.{minor} or {major}.{minor + 1}: {_say_attach(application, 'etcd')}"

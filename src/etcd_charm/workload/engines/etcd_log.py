@@ -219,6 +219,7 @@ def _make_crc_table() -> tuple[int, ...]:
 
 
 def _continue_crc(crc: int, data: bytes) -> int:
+    """The library crc32c comes with raftkvd, not with the charm."""
     table = _make_crc_table()
     crc ^= _ALL_BITS
     for byte in data:
