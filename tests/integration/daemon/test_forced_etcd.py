@@ -25,6 +25,13 @@ def make_member(folder: Path, name: str) -> Process:
     return Process(name, arguments, client, peer, folder / f"{name}.log")
 
 
+def force_alone(folder: Path, survivor: Process) -> None:
+    etcd_log.commit_all(folder / survivor.name)
+    survivor.arguments += ["--force-new-cluster"]
+    survivor.start()
+    wait_for(lambda: is_healthy(survivor.client_url), 20, "the survivor serves")
+
+
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not here")
 def test_a_member_that_joins_the_survivor_has_its_last_write(tmp_path: Path) -> None:
     """The commit index of the last write is not on the disk when etcd is killed."""
@@ -39,10 +46,7 @@ def test_a_member_that_joins_the_survivor_has_its_last_write(tmp_path: Path) -> 
         survivor.kill()
         lost.kill()
 
-        etcd_log.commit_all(tmp_path / "a")
-        survivor.arguments += ["--force-new-cluster"]
-        survivor.start()
-        wait_for(lambda: is_healthy(survivor.client_url), 20, "the survivor serves")
+        force_alone(tmp_path, survivor)
         assert etcd_log.read_end(tmp_path / "a").term > etcd_log.TERM_LEAP
         with Client([survivor.client_url]) as client:
             client.member_add([joiner.peer_url], is_learner=False)
@@ -82,10 +86,7 @@ def test_a_learner_goes_on_alone(tmp_path: Path) -> None:
         lost.kill()
         survivor.kill()
 
-        etcd_log.commit_all(tmp_path / "b")
-        survivor.arguments += ["--force-new-cluster"]
-        survivor.start()
-        wait_for(lambda: is_healthy(survivor.client_url), 20, "the survivor serves")
+        force_alone(tmp_path, survivor)
         with Client([survivor.client_url]) as client:
             assert len(client.get_prefix(b"last")) == 1
             assert [(one.name, one.is_learner) for one in client.member_list()] == [("b", False)]
