@@ -591,6 +591,22 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     assert primary.machine.standby.phase == Phase.PRIMARY
 
 
+@pytest.mark.parametrize("was_etcd", [False, True])
+def test_a_primary_may_change_its_engine(
+    clocks: Callable[[World], None], *, was_etcd: bool
+) -> None:
+    """It does so while the standbys keep their leaders; then one of them takes over."""
+    world = World(1)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, was_etcd
+    for standby in world.standbys:
+        standby.look()
+    world.is_etcd = not was_etcd
+    world.standbys[1].promote()
+    world.settle()
+    assert "has retired" in world.standbys[0].progress.problem
+
+
 @pytest.mark.parametrize(("cluster_id", "writes"), [(1, 0), (9, 5)], ids=["emptied", "another"])
 @pytest.mark.parametrize("is_whole", [False, True])
 def test_a_stranger_at_the_primary_s_address_takes_no_lease_away(

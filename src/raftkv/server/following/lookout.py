@@ -95,6 +95,7 @@ class Lookout(threading.Thread):
         self._host = host
         self.source = Source(settings)
         self._is_etcd = False
+        """At the last look: a raftkvd may take its place."""
         self._download = Download(spool)
         self._progress = progress
         self._is_over = threading.Event()
@@ -251,7 +252,7 @@ class Lookout(threading.Thread):
 
     def _has_taken_over(self, here: _Here, revision: int) -> bool:
         """Whether the primary has retired in our favour: then who led the switch did not finish it."""
-        status = None if self._is_etcd else read_status(self.source.client)
+        status = read_status(self.source.client)
         self._is_etcd = status is None
         if status is None:
             self._look_at_stops()
