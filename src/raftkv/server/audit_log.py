@@ -59,13 +59,14 @@ class AuditLog(threading.Thread):
         super().__init__(name="raftkv-audit", daemon=True)
         self.reads = settings.wanted.reads
         self._path = settings.file
-        self.files: AuditFiles | None = None
-        if settings.file != "stderr":
-            self.files = AuditFiles(settings.file, self._count_unwritten)
         self._size_max = settings.size_max
         self._former_max = settings.former_max
         self._lines = AuditLines(settings.wanted)
         self._file = self._open()
+        self.files: AuditFiles | None = None
+        """None for a pipe or a device: what went there cannot be searched."""
+        if settings.file != "stderr" and stat.S_ISREG(os.fstat(self._file).st_mode):
+            self.files = AuditFiles(settings.file, self._count_unwritten)
         self._call_soon: Callable[[Callable[[], None]], object] = lambda _: None
         self._puts: list[EndedPut] = []
         """Of this turn of the loop."""
@@ -162,18 +163,13 @@ class AuditLog(threading.Thread):
             is_over = self._is_stopping.wait(GATHER_S)
             self._has_work.clear()
             self._is_awake = False  # what comes from now on sets the event again
-            if self._is_moved or self._is_deleted():
+            if self._is_moved:
                 self._is_moved = False
                 self._reopen()
             if not self._write_all():
                 self._has_work.set()  # try again after a while
             if is_over:
                 return
-
-    def _is_deleted(self) -> bool:
-        """Whether the file has no name any more, while a new one could be made."""
-        is_named = self._path == "stderr" or os.fstat(self._file).st_nlink
-        return not is_named and os.access(Path(self._path).parent, os.W_OK)
 
     def _reopen(self) -> None:
         try:
@@ -238,6 +234,9 @@ class AuditLog(threading.Thread):
         """Append whole lines, or nothing. Where a part cannot be taken back, only the rest waits."""
         status, size = os.fstat(self._file), len(data)
         try:
+            if self.files is not None and not status.st_nlink:  # deleted: nobody would read it
+                self._change_file()
+                status = os.fstat(self._file)
             while data:
                 data = data[os.write(self._file, data) :]
         except OSError as error:

@@ -445,6 +445,40 @@ def test_a_file_that_was_deleted_is_made_again(tmp_path: Path) -> None:
         wait_for(lambda: file.exists() and read_lines(file), 10, "the line is in a new file")
 
 
+def test_lines_wait_while_a_deleted_file_cannot_be_made_again(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "logs" / "audit.log"
+    file.parent.mkdir()
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        shutil.rmtree(file.parent)
+        with cluster.client() as client:
+            revision = client.put("k", "")
+        log = cluster.members[0].log
+        wait_for(lambda: "cannot write the audit log" in log.read_text(), 10, "it says so")
+        cluster.wait_published()
+        assert run(["--endpoints", cluster.endpoints[0], "audit", "k"]) == 1
+        assert "m0 could not log 1 requests" in capsys.readouterr().err
+        file.parent.mkdir()
+        wait_for(lambda: read_lines(file), 10, "the line is in a new file")
+        assert [line["revision"] for line in read_lines(file)] == [revision]
+
+
+def test_a_log_that_cannot_be_read_again_counts_as_missing(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Such as ``/dev/stdout`` in a container."""
+    file = tmp_path / "pipe"
+    os.mkfifo(file)
+    with (
+        os.fdopen(os.open(file, os.O_RDONLY | os.O_NONBLOCK)),
+        Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster,
+    ):
+        cluster.wait_published()
+        assert run(["--endpoints", cluster.endpoints[0], "audit", "k"]) == 1
+        assert "keeps no audit log in a file" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("has_log", [True, False])
 def test_sighup_waits_for_the_settings(has_log: bool, tmp_path: Path) -> None:
     """They come through a pipe. Without an audit log the signal ends the member, as any program."""
