@@ -15,6 +15,7 @@ from typing import Final
 
 from etcdwire.changes.segments import Span
 from kvclient import Client
+from kvclient.archive.chain import find_end
 from kvclient.archive.collector import REMEDY, Collector
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, read_end, write_segment
@@ -134,7 +135,7 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
     from raftkvctl.offline.restore import demand_end  # noqa: PLC0415 - takes a while
 
     found = verify(folder)
-    reaching, lines = [], []
+    reaching, lines, end = [], [], find_end(found.runs)
     for path in snapshots:
         wanted = Continuation(folder, 0, 0, found.damaged)
         try:
@@ -145,7 +146,8 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
             reaching.append(str(path))
             assert wanted.history is not None, "it was followed"
             revision = wanted.history.revision
-            lines.append(f"{path}: revision {revision}, reaches the end, {wanted.revision}")
+            reach = "is later than the end" if revision > end else "reaches the end"
+            lines.append(f"{path}: revision {revision}, {reach}, {end}")
     gaps = [Span(one.last + 1, two.first - 1) for one, two in pairwise(found.runs)]
     if options.output == "json":
         printing.print_plain({

@@ -282,6 +282,20 @@ def test_a_missing_segment_is_named_with_the_last_revision(
     assert done.returncode == 0
 
 
+def test_a_snapshot_does_not_pass_for_the_end_of_an_archive_that_has_stopped(
+    archived: Archived, tmp_path: Path
+) -> None:
+    early, later = tmp_path / "early", tmp_path / "later.db"
+    early.mkdir()
+    first = list_spans(archived.changes)[0]
+    shutil.copy(archived.changes / name_segment(*first), early)
+    control(
+        "snapshot", "replay", str(archived.snapshot), str(later), f"--changes={archived.changes}"
+    )
+    said = control("archive", str(early), "--verify", str(later))
+    assert f"revision {archived.last}, is later than the end, {first.last}" in said
+
+
 def test_a_snapshot_that_a_restore_refuses_does_not_reach_the_end(
     archived: Archived, tmp_path: Path
 ) -> None:
