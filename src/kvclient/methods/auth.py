@@ -154,13 +154,14 @@ def _role_delete(name: str) -> Question[None]:
 
 
 def _role_get(name: str) -> Question[tuple[Permission, ...]]:
-    """The permissions of a role, by key.
+    """The permissions of a role, by key; without those of an unknown kind, which allow nothing.
 
     Example: ``client.role_get("readers")``
     """
 
     def read(answer: m.AuthRoleGetResponse) -> tuple[Permission, ...]:
-        return tuple(Permission(p.key, p.range_end, _NAMES[p.permType]) for p in answer.perm)
+        known = (p for p in answer.perm if p.permType in _KINDS.values())
+        return tuple(Permission(p.key, p.range_end, _NAMES[p.permType]) for p in known)
 
     return _look("RoleGet", m.AuthRoleRequest(name), m.AuthRoleGetResponse, read)
 

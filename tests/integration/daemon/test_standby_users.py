@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire.messages_auth import AuthRoleGrantPermissionRequest, Nothing, Permission
 from kvclient.archive.changes import pull_changes
 from raftkv.auth.state import AuthState
 from raftkv.disk_answers import allocate, free_bytes
@@ -271,3 +272,19 @@ def test_the_role_root_costs_no_snapshot_after_a_break(engine: str, tmp_path: Pa
         assert not users.has_changed(source, auth, is_doubted=True)
         del auth.roles["root"]
         assert users.has_changed(source, auth, is_doubted=True)
+
+
+@pytest.mark.parametrize("kind", [7, -1])
+@pytest.mark.parametrize("engine", ENGINES[:2])
+def test_a_right_of_no_known_kind_keeps_no_promotion_up(
+    engine: str, kind: int, tmp_path: Path
+) -> None:
+    """Servers store any number, and allow nothing for it."""
+    request = AuthRoleGrantPermissionRequest("odd", Permission(kind, b"k"))
+    with Cluster(engine, tmp_path) as primary, primary.client() as source:
+        source.role_add("odd")
+        source.call(b"/etcdserverpb.Auth/RoleGrantPermission", request, Nothing, is_write=True)
+        assert source.role_get("odd") == ()
+        with standby_of(primary, tmp_path / "standby") as standby:
+            wait_for(lambda: promote(standby) == 0, 60, "it takes over")
+        assert count_downloads(primary) == 1

@@ -48,7 +48,11 @@ def _has_other_rights(client: Client, auth: AuthState) -> bool:
         for name in client.role_list()
     }
     ours = {
-        name: {(p.key, p.range_end, p.permType) for p in role.keyPermission}
+        name: {
+            (p.key, p.range_end, p.permType)
+            for p in role.keyPermission
+            if p.permType in _KINDS.values()
+        }
         for name, role in auth.roles.items()
     }
     if ROOT in roles and ROOT in ours:  # it is shown with all rights, whatever was granted to it
