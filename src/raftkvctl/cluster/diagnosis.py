@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
+from functools import partial
 from itertools import chain
 from operator import attrgetter
 from typing import Final
@@ -18,6 +19,8 @@ SLOW_SYNC_US: Final = 50_000
 LONG_SYNC_US: Final = 500_000
 HUNG_COMMIT_US: Final = 10_000_000
 LATE_US: Final = 200_000
+UNSEEN_US: Final = 250_000
+"""A member looks so often how late it is: a pause may have been so much longer than it noted."""
 SLOW_TRIP_US: Final = 50_000
 LONG_TRIP_US: Final = 200_000
 FACTOR: Final = 5
@@ -245,9 +248,10 @@ Found = tuple[Cause, str, str, float]
 def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     """Everything unusual, the most likely cause first."""
     names = {member.member_id: member.name for member in members}
+    late = {one.member_id: [s for s in one.samples if s.lag_us >= LATE_US] for one in members}
     problems: list[Problem] = []
     for member in members:
-        problems += _join(member, names)
+        problems += _join(member, names, late)
     busy = [one for one in problems if one.cause in PROCESSOR]
     standstills = [
         (member.name, [one.ended_ms for one in member.samples if one.lag_us >= STANDSTILL_US])
@@ -393,8 +397,10 @@ def _low(values: list[int]) -> int:
     return sorted(values)[len(values) // 10] if values else 0
 
 
-def _join(member: MemberHistory, names: Mapping[int, str]) -> list[Problem]:
-    """Intervals with the same cause as one problem."""
+def _join(
+    member: MemberHistory, names: Mapping[int, str], late: Mapping[int, Sequence[MemberSample]]
+) -> list[Problem]:
+    """Intervals with the same cause as one problem. ``late``: the samples in which each member was."""
     open_ones: dict[tuple[Cause, str], Problem] = {}
     found: list[Problem] = []
     usual = _Usual(member.samples)
@@ -406,10 +412,11 @@ def _join(member: MemberHistory, names: Mapping[int, str]) -> list[Problem]:
             (one.leader_id, one.term) == (member.member_id, sample.term)
             for one in (former, sample)
         )
+        has_paused = partial(_has_paused, late, sample)
         found_now = chain(
             _look_at_start(sample, former) if sample is not member.samples[0] else (),
             _look(sample, former, usual),
-            _look_at_peers(sample.peers, usual, names, leads=leads),
+            _look_at_peers(sample.peers, usual, names, has_paused, leads=leads),
         )
         for cause, other, evidence, worst in found_now:
             place = (cause, other)
@@ -551,8 +558,27 @@ def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
     )
 
 
+def _has_paused(
+    late: Mapping[int, Sequence[MemberSample]], sample: MemberSample, peer: PeerSample
+) -> bool:
+    """Whether the longest round trip stands out, and one of its two ends was that late itself."""
+    if peer.longest_us < FACTOR * peer.mean_us:
+        return False
+    near_ms = sample.interval_ms * 5 // 4  # the other's intervals end at other times
+    theirs = late.get(peer.member_id, ())
+    first = bisect_left(theirs, sample.ended_ms - near_ms, key=_ENDED)
+    end = bisect_right(theirs, sample.ended_ms + near_ms, key=_ENDED)
+    lag_us = max(one.lag_us for one in (sample, *theirs[first:end]))
+    return lag_us >= max(LATE_US, peer.longest_us - UNSEEN_US)
+
+
 def _look_at_peers(
-    peers: Sequence[PeerSample], usual: _Usual, names: Mapping[int, str], *, leads: bool
+    peers: Sequence[PeerSample],
+    usual: _Usual,
+    names: Mapping[int, str],
+    has_paused: Callable[[PeerSample], bool],
+    *,
+    leads: bool,
 ) -> Iterator[Found]:
     """``leads``: this member sent heartbeats to all others the whole time."""
     for one in peers:
@@ -568,6 +594,8 @@ def _look_at_peers(
             one.longest_us >= LONG_TRIP_US
             and all(p is one or p.longest_us * FACTOR < one.longest_us for p in peers)
         ):
+            if has_paused(one):
+                continue
             text = (
                 f"a round trip took {one.mean_us / 1000:.0f} ms on average, "
                 f"{one.longest_us / 1000:.0f} ms at most"

@@ -141,6 +141,29 @@ def test_a_member_without_a_processor_answers_no_heartbeat(lag_us: int) -> None:
     assert first.title.startswith(expected)
 
 
+@pytest.mark.parametrize(
+    ("mean_us", "longest_us", "late", "noted", "is_blamed"),
+    [
+        pytest.param(11_000, 580_000, 0, 10, False, id="its own"),
+        pytest.param(11_000, 580_000, 1, 10, False, id="the other's"),
+        pytest.param(11_000, 580_000, 1, 11, False, id="in the next sample"),
+        pytest.param(11_000, 580_000, 1, 12, True, id="at another time"),
+        pytest.param(11_000, 580_000, 2, 10, True, id="a third one's"),
+        pytest.param(30_000, 900_000, 1, 10, True, id="a longer trip"),
+        pytest.param(200_000, 580_000, 1, 10, True, id="all trips"),
+    ],
+)
+def test_a_short_pause_of_a_member_is_no_slow_network(
+    mean_us: int, longest_us: int, late: int, noted: int, *, is_blamed: bool
+) -> None:
+    members = cluster()
+    members[0].samples[10].peers[0] = PeerSample(2, mean_us, longest_us)
+    members[late].samples[noted].lag_us = 400_000
+    titles = [problem.title for problem in find_problems(members)]
+    assert titles.pop() == f"m{late + 1} was late, and it is unclear why"
+    assert titles == ["the network between m1 and m2 was slow or lost packets"] * is_blamed
+
+
 def test_a_restart_tells_how_long_the_member_was_away() -> None:
     members = cluster()
     for number, sample in enumerate(members[0].samples[12:]):
