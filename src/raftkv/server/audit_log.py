@@ -10,6 +10,7 @@ import calendar
 import contextlib
 import glob
 import logging
+import math
 import os
 import stat
 import threading
@@ -29,6 +30,8 @@ GATHER_S: Final = 0.1
 """Lines are written together: at most so late."""
 BYTES_TOGETHER: Final = 256 << 10
 STOP_TIMEOUT_S: Final = 2.0
+HUNG_S: Final = 1.0
+"""Once the disk has kept this thread waiting so long, a search tells of the lines that it lacks."""
 _STAMP: Final = "%Y%m%dT%H%M%SZ"
 _LOG: Final = logging.getLogger("raftkv.audit")
 
@@ -84,6 +87,7 @@ class AuditLog(threading.Thread):
         self._is_moved = False
         self._has_failed = False
         self._is_overfull = False
+        self._hung_at_s = math.inf
 
     def _open(self) -> int:
         if self._path == "stderr":
@@ -139,7 +143,7 @@ class AuditLog(threading.Thread):
 
     def _count_unwritten(self) -> int:
         """How many requests no file tells of, because the disk takes nothing; from any thread."""
-        if not self._has_failed:
+        if not self._has_failed and time.monotonic() < self._hung_at_s:
             return 0
         waiting = (self._unwritten, *self._waiting.copy())
         return sum(data.count(b"\n") for data in waiting) + self._refused - self._reported
@@ -163,11 +167,13 @@ class AuditLog(threading.Thread):
             is_over = self._is_stopping.wait(GATHER_S)
             self._has_work.clear()
             self._is_awake = False  # what comes from now on sets the event again
+            self._hung_at_s = time.monotonic() + HUNG_S
             if self._is_moved:
                 self._is_moved = False
                 self._reopen()
             if not self._write_all():
                 self._has_work.set()  # try again after a while
+            self._hung_at_s = math.inf
             if is_over:
                 return
 
@@ -213,7 +219,7 @@ class AuditLog(threading.Thread):
             self._unwritten = self._unwritten or self._take_lines()
             if not self._append(self._unwritten):
                 return False
-            self._unwritten = b""
+            self._unwritten, self._hung_at_s = b"", time.monotonic() + HUNG_S
         return True
 
     def _take_lines(self) -> bytes:

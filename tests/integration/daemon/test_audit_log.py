@@ -464,6 +464,25 @@ def test_lines_wait_while_a_deleted_file_cannot_be_made_again(
         assert [line["revision"] for line in read_lines(file)] == [revision]
 
 
+def test_lines_that_wait_for_a_disk_that_hangs_count_as_missing(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """To open a pipe that nobody reads takes as long."""
+    file = tmp_path / "audit.log"
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        cluster.wait_published()
+        file.unlink()
+        os.mkfifo(file)
+        with cluster.client() as client:
+            client.put("k", "")
+        command = ["--endpoints", cluster.endpoints[0], "audit", "k"]
+        wait_for(lambda: run(command) == 1, 10, "it says so")
+        assert "m0 could not log 1 requests" in capsys.readouterr().err
+        with file.open() as lines:
+            assert json.loads(lines.readline())["key"] == "k"
+            wait_for(lambda: run(command) == 0, 10, "nothing waits")
+
+
 def test_a_log_that_cannot_be_read_again_counts_as_missing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
