@@ -240,7 +240,7 @@ class AuditLog(threading.Thread):
         """Append whole lines, or nothing. Where a part cannot be taken back, only the rest waits."""
         status, size = os.fstat(self._file), len(data)
         try:
-            if self.files is not None and not status.st_nlink:  # deleted: nobody would read it
+            if self._path != "stderr" and not status.st_nlink:  # deleted: nobody would read it
                 self._change_file()
                 status = os.fstat(self._file)
             while data:
