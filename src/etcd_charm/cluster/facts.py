@@ -216,8 +216,6 @@ class PeerUnit:
     """Whether the disk of its data takes no more: it is full, or read-only."""
     has_not_started: bool = False
     """Its member tries to start with the present files, and has not come to answer."""
-    is_detached: bool = False
-    """Its storage was detached: another unit may have it by now."""
     reached: frozenset[str] = frozenset()
     """The URLs to which other members are about to move, and that take its connections."""
 
@@ -287,6 +285,8 @@ class EngineFacts:
     """The data was moved to other storage, and the copy from before is still there."""
     is_homeless: bool = False
     """This machine has taken up no data yet: what there is came with its storage."""
+    outlived: str = ""
+    """The last rebuild after which a quorum listed the member of this data, on whichever machine."""
     disk: Disk = Disk()
     expires_in_days: int | None = None
     """When the first certificate that this unit shows ends."""

@@ -20,6 +20,7 @@ from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.moving import list_moves
+from etcd_charm.cluster.members.rebuild import find_outlived
 from etcd_charm.cluster.members.restore import decide_outcome
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.steps import (
@@ -345,6 +346,8 @@ class Reconciler:
             facts = replace(facts, access=plan.app.access)
         news = self._publish(juju, prepared, facts, plan, _name_change(done))
         self._workload.save_absences(plan.absent_since_s)
+        if outlived := find_outlived(facts):
+            self._workload.note_outlived(outlived)
         if news is not None and juju.is_leader and plan.waiting is None:
             plan = replace(plan, waiting=news)
         if done and plan.waiting is None and not is_publishable(facts.view):

@@ -4,6 +4,7 @@ Every call has a deadline. Failures of the wire become `Retry`: the hook ends we
 brings the unit back. Refusals of the cluster keep their text.
 """
 
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
@@ -20,6 +21,7 @@ from kvclient import Client, ClientTLS, KvClientError, Member, RequestError, pre
 
 PROMOTE_TIMEOUT_S = 60.0
 """The primary stops taking writes, and what is missing arrives."""
+PROMOTE_PAUSE_S = 0.5
 CHANGE_TIMEOUT_S = 5.0
 """A membership change passes through Raft, maybe behind an election."""
 SNAPSHOT_TIMEOUT_S = 600.0
@@ -107,6 +109,19 @@ class Admin:
                 client.member_promote(member_id)
 
         self._change(urls, promote)
+
+    def promote_within(self, urls: Sequence[str], member_id: MemberId, wait_s: int) -> None:
+        """Give a learner its vote, and wait this long for it to catch up."""
+        deadline_s = time.monotonic() + wait_s
+        while True:
+            try:
+                self.promote(urls, member_id)
+            except Retry:
+                if time.monotonic() >= deadline_s:
+                    raise
+                time.sleep(PROMOTE_PAUSE_S)
+            else:
+                return
 
     def remove(self, urls: Sequence[str], member_id: MemberId) -> None:
         """Take a member off the list; being off already is success."""

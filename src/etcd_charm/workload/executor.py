@@ -83,7 +83,6 @@ from etcd_charm.workload.upkeep import Upkeep
 
 logger = logging.getLogger(__name__)
 
-PROMOTE_PAUSE_S = 0.5
 GOOD_HOLDS_S = 240
 """Less than Juju lets pass between two update-status."""
 REFUSED_HOLDS_S = 30
@@ -271,6 +270,7 @@ class LocalWorkload(Workload):
             client_url=memory.serving_url,
             has_former_copy=bool(memory.former_home),
             is_homeless=not memory.home,
+            outlived=self._data.read_outlived(storage),
             disk=replace(
                 self._data.read_disk(storage),
                 sync_p99_ms=sync_times.measure(self._memory, self._admin.tls) if is_running else 0,
@@ -321,7 +321,7 @@ class LocalWorkload(Workload):
             case StopMember():
                 self._service.stop()
             case Promote(member_id, wait_s):
-                self._promote(urls, member_id, wait_s)
+                self._admin.promote_within(urls, member_id, wait_s)
             case HandOver(member_id):
                 self.hand_over(self._memory.load().serving_url, member_id)
             case RemoveMember(member_id):
@@ -481,18 +481,6 @@ class LocalWorkload(Workload):
             self._service.stop()
         return is_serving
 
-    def _promote(self, urls: Sequence[str], member_id: MemberId, wait_s: int) -> None:
-        deadline_s = time.monotonic() + wait_s
-        while True:
-            try:
-                self._admin.promote(urls, member_id)
-            except Retry:
-                if time.monotonic() >= deadline_s:
-                    raise
-                time.sleep(PROMOTE_PAUSE_S)
-            else:
-                return
-
     def hand_over(self, own_url: str, heir: MemberId) -> None:
         self._admin.move_leader(own_url, heir)
 
@@ -586,6 +574,9 @@ class LocalWorkload(Workload):
             self._paths.audit_rotation,
         ):
             file.unlink(missing_ok=True)
+
+    def note_outlived(self, rebuild_id: str) -> None:
+        self._data.note_outlived(self._storage, rebuild_id)
 
     def load_absences(self) -> tuple[tuple[MemberId, int], ...]:
         pairs = self._memory.load().absences.items()

@@ -173,6 +173,7 @@ class FakeEngine:
         self.flaw = ""
         self.is_paused = False
         self.issued = ""
+        self.outlived = ""
         self.rebuild_id = ""
         self.rebuild_state = RebuildState.NONE
         self.position = LogPosition()
@@ -265,6 +266,7 @@ class FakeEngine:
             disk=self.disk,
             expires_in_days=self.expires_in_days,
             client_url=self.client_url,
+            outlived=self.outlived,
             rebuild_id=self.rebuild_id,
             rebuild_state=self.rebuild_state,
             position=self.position,
@@ -456,6 +458,9 @@ class FakeEngine:
 
     def remove(self, unit: str) -> None:
         self.removed = True
+
+    def note_outlived(self, rebuild_id: str) -> None:
+        self.outlived = rebuild_id
 
     def load_absences(self) -> tuple[tuple[MemberId, int], ...]:
         return self.absences

@@ -127,8 +127,6 @@ def test_a_leader_without_storage_lets_a_related_application_in(bench, data):
     assert "client_cert" in state.get_relation(consumer.id).local_unit_data
     assert isinstance(state.unit_status, testing.BlockedStatus)
     assert not b.engine.is_running
-    shown = state.get_relations("cluster")[0].local_unit_data
-    assert ("detached" in shown) == (data is DataState.DETACHED)
 
 
 def test_a_paused_leader_switches_auth(bench):

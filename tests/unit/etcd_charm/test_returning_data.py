@@ -6,8 +6,9 @@ import json
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, EngineFacts, LogPosition, UnitName
+from etcd_charm.cluster.facts import DataState, EngineFacts, LogPosition, Rebuild, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
+from etcd_charm.cluster.members.rebuild import find_outlived
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import Level, describe
 from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, StopForRebuild
@@ -91,25 +92,64 @@ def test_data_of_another_unit_starts_only_once_the_older_units_are_heard(
     assert starts or "waiting for etcd/1, etcd/2 to say" in plan.waiting.reason
 
 
-@pytest.mark.parametrize(
-    ("listed", "starts"), [((), False), ((1, 2), False), ((1, 2, 5), True), ((1, 7), True)]
-)
-def test_data_of_another_unit_does_not_start_beside_members_that_may_have_gone_on(listed, starts):
-    """They are cut off, or have no quorum. Unit 5 is gone, and unit 7 has the storage."""
+def with_returned_storage(listed, *, rebuilt: str, outlived: str):
+    """Return what unit 7 knows beside the older units 1 and 2. Unit 5 is gone."""
     known, unit = all_new(shown=True, with_member=True), UnitName("etcd/7")
     voters = (member(number, is_reachable=number == 1) for number in listed)
-    known = dataclasses.replace(
+    return dataclasses.replace(
         known,
         unit=unit,
-        engine=EngineFacts(data=DataState.OURS, is_homeless=True),
+        engine=EngineFacts(data=DataState.OURS, is_homeless=True, outlived=outlived),
         units_known=frozenset({unit, *(peer.unit for peer in known.peers)}),
         view=view(*voters, has_quorum=False) if listed else None,
+        rebuilt=Rebuild(rebuilt, UnitName("etcd/1")) if rebuilt else None,
     )
+
+
+@pytest.mark.parametrize("listed", [(), (1, 2), (1, 5)])
+@pytest.mark.parametrize("outlived", ["", "r1"])
+def test_data_that_a_rebuild_has_given_up_never_starts_by_itself(listed, outlived):
+    """Two such members would elect a leader of their own, whoever else the cluster misses."""
+    known = with_returned_storage(listed, rebuilt="r2", outlived=outlived)
     plan = decide(known)
-    assert plan.steps == ((StartMember(),) if starts else ())
-    assert starts or "waiting for etcd/1, etcd/2 to say" in plan.waiting.reason
-    detached = tuple(dataclasses.replace(peer, is_detached=True) for peer in known.peers)
-    assert decide(dataclasses.replace(known, peers=detached)).steps == (StartMember(),)
+    assert not plan.steps
+    assert "run rebuild-cluster" in describe(known, plan).message
+    answered = dataclasses.replace(known, view=view(member(1), member(2)))
+    assert isinstance(decide(answered).steps[0], SetDataAside)
+
+
+@pytest.mark.parametrize("listed", [(), (1, 5)])
+@pytest.mark.parametrize("rebuilt", ["", "r2"])
+def test_data_of_a_present_member_starts_although_the_others_do_not_answer(listed, rebuilt):
+    """An etcd that was started without a quorum answers nobody until it has this vote."""
+    known = with_returned_storage(listed, rebuilt=rebuilt, outlived=rebuilt)
+    assert decide(known).steps == (StartMember(),)
+
+
+@pytest.mark.parametrize(
+    ("listed", "has_quorum", "outlived"),
+    [((0, 1), True, "r1"), ((0, 1), False, ""), ((1,), True, "")],
+)
+def test_only_a_quorum_says_that_a_member_has_outlived_a_rebuild(listed, has_quorum, outlived):
+    seen = view(*map(member, listed), has_quorum=has_quorum)
+    assert find_outlived(facts(1, view=seen, rebuilt=Rebuild("r1"))) == outlived
+
+
+def test_a_member_notes_the_last_rebuild(bench):
+    b = bench()
+    state = b.found()
+    old = state.get_relations("cluster")[0]
+    bag = {**old.local_app_data, "rebuilt": json.dumps({"id": "r1", "unit": "etcd/0"})}
+    peer = dataclasses.replace(old, local_app_data=bag)
+    b.run(b.context.on.update_status(), dataclasses.replace(state, relations={peer}))
+    assert b.engine.outlived == "r1"
+
+
+def test_the_note_of_a_rebuild_goes_with_the_storage(paths, returned, machine):
+    assert not machine.workload.inspect("token", returned).outlived
+    DataDirectory(paths, MemoryFile(paths.memory)).note_outlived(returned, "r1")
+    assert machine.workload.inspect("token", returned).outlived == "r1"
+    assert (returned / "outlived-rebuild").is_file()
 
 
 def test_a_unit_that_leaves_may_have_the_only_copy_of_the_data():

@@ -223,22 +223,12 @@ def _describe_unheard(facts: Facts) -> str:
     """Return whom a new unit has to hear before it starts data that came with its storage.
 
     The cluster may have gone on without this member, and several such members may be a majority of their
-    former list. So it also waits for the members of older units, until their list shows a voter whose data
-    none of them has. Units that came later run no cluster, so nobody waits for their machines.
+    former list. Units that came later run no cluster, so nobody waits for their machines.
     """
     if not facts.engine.is_homeless:
         return ""
-    unheard = set(facts.silent_units)
-    holders = {
-        peer.unit
-        for peer in (*facts.peers, *facts.leavers)
-        if peer.member_id and not peer.is_detached
-    }
-    names = set(map(name_member, holders))
-    if facts.view is None or all(voter.name in names for voter in facts.view.voters):
-        unheard |= holders
-    ordered: list[UnitName] = sorted(unheard, key=number_of)
-    who = ", ".join(unit for unit in ordered if number_of(unit) < number_of(facts.unit))
+    silent: list[UnitName] = sorted(facts.silent_units, key=number_of)
+    who = ", ".join(unit for unit in silent if number_of(unit) < number_of(facts.unit))
     return f"waiting for {who} to say whether the cluster went on without this data" if who else ""
 
 

@@ -12,6 +12,10 @@ they have seen the list they stay stopped, because together they may be a majori
 A unit that is in the model and does not answer may hold a fresher log, so the rebuild waits for it
 until it answers or is removed by force. So units that come back later never have a majority.
 
+The storage of removed units may come back with new units, and be such a majority too. So each member
+notes on its storage which rebuild it has outlived, and data without that note stays stopped as well.
+Where nothing was rebuilt, Raft allows no second majority, and the data starts: its vote may be needed.
+
 Only logs that this cluster can continue from count. A unit that was paused during a restore still
 has the former cluster's, whose terms say nothing here.
 """
@@ -37,6 +41,10 @@ from etcd_charm.cluster.steps import (
 SOON_S = 1
 LEAVER_S = 5
 WITHOUT_LOG = (DataState.NEW, DataState.FOREIGN, DataState.DIVERGED)
+GIVEN_UP = (
+    "waiting for the cluster to answer with a quorum: this storage is from before a rebuild; if the "
+    "quorum is lost, run rebuild-cluster again"
+)
 
 
 def decide_rebuild(facts: Facts) -> Plan | None:
@@ -61,12 +69,25 @@ def decide_rebuild(facts: Facts) -> Plan | None:
 def describe_hold(facts: Facts) -> str:
     """Return why a stopped member must not start on its data; empty if it may."""
     done = facts.rebuilt
-    if done is None or done.rebuild_id not in facts.engine.stopped_for or facts.member is not None:
+    if done is None or facts.member is not None:
+        return ""
+    if facts.engine.is_homeless and facts.engine.outlived != done.rebuild_id:
+        return GIVEN_UP
+    if done.rebuild_id not in facts.engine.stopped_for:
         return ""
     return (
         f"waiting for an answer of {done.unit}, which continued alone; if it is lost, remove it by "
         "force and run rebuild-cluster again"
     )
+
+
+def find_outlived(facts: Facts) -> str:
+    """Return the rebuild that this unit's member is now known to have outlived, if that is news."""
+    done, view = facts.rebuilt, facts.view
+    if done is None or view is None or not view.has_quorum or facts.member is None:
+        return ""
+    is_news = facts.engine.is_running and facts.engine.outlived != done.rebuild_id
+    return done.rebuild_id if is_news else ""
 
 
 def find_obstacle(facts: Facts) -> str:

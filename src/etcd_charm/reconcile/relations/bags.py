@@ -95,8 +95,6 @@ CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
 NOT_STARTED: Final = "not-started"
 """`yes` while this unit's member fails to start, or takes long."""
-DETACHED: Final = "detached"
-"""`yes` while the storage of this unit's member is detached."""
 REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
@@ -304,7 +302,6 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
         has_not_started=bool(bag.get(NOT_STARTED)),
-        is_detached=bool(bag.get(DETACHED)),
         reached=frozenset(bag.get(REACHED, "").split()),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         zone=bag.get(ZONE, ""),

@@ -142,7 +142,6 @@ class Publisher:
             bags.CLIENT_TRUST: " ".join(sorted(_list_let_in(juju, facts))),
             bags.CUT_OFF: "yes" if member is not None and member.is_cut_off else "",
             bags.NOT_STARTED: "yes" if facts.start_problem else "",
-            bags.DETACHED: "yes" if facts.engine.data is DataState.DETACHED else "",
             bags.REACHED: " ".join(sorted(facts.reached)),
             bags.ROTATION_STEP: rotation.describe_step(facts),
             bags.REBUILD_STEP: rebuild.describe_step(facts),

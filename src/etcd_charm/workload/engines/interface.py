@@ -535,6 +535,9 @@ class Workload(OptionsHere, Protocol):
     def remove(self, unit: str) -> None:
         """Take a unit's service and keys off the machine; its data stays, out of the next one's way."""
 
+    def note_outlived(self, rebuild_id: str) -> None:
+        """Note beside the data that its member belongs to the cluster after this rebuild."""
+
     def load_absences(self) -> tuple[tuple[MemberId, int], ...]:
         """Return since when units of members have been missing, as remembered here."""
 

@@ -9,6 +9,7 @@ import os
 import shutil
 import time
 import uuid
+from contextlib import suppress
 from pathlib import Path
 
 from etcd_charm.cluster.errors import NeedsOperator
@@ -23,6 +24,8 @@ COPY = ".data"
 MARK_FILE = "cluster-token"
 OWNER_FILE = "member-owner"
 """Names the machine whose member the data is: storage may come back to it under another name."""
+OUTLIVED_FILE = "outlived-rebuild"
+"""Names the last rebuild after which the member was on the list."""
 DIVERGED_FILE = Path("member") / "diverged"
 """Left by raftkvd where a majority had another state."""
 DATABASES = {"raftkv": Path("member/store"), "etcd": Path("member/snap/db")}
@@ -184,6 +187,17 @@ class DataDirectory:
         """Say whose data this is."""
         host.write_file(home / MARK_FILE, f"{token}\n", mode=0o644)
         host.write_file(home / OWNER_FILE, f"{self._read_owner()}\n", mode=0o644)
+
+    def note_outlived(self, storage: Path | None, rebuild_id: str) -> None:
+        """Note a rebuild beside the data. A disk that takes no files is asked again in the next hook."""
+        with suppress(OSError):
+            file = self.choose_home(storage) / OUTLIVED_FILE
+            host.write_file(file, f"{rebuild_id}\n", mode=0o644)
+
+    def read_outlived(self, storage: Path | None) -> str:
+        """Return the rebuild that is noted beside the data, if any."""
+        file = self.choose_home(storage) / OUTLIVED_FILE
+        return file.read_text().strip() if file.is_file() else ""
 
     def read_state(self, token: str, storage: Path | None) -> DataState:
         """Return what the directory holds, by the token of this application's cluster.
