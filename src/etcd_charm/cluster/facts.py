@@ -216,6 +216,8 @@ class PeerUnit:
     """Whether the disk of its data takes no more: it is full, or read-only."""
     has_not_started: bool = False
     """Its member tries to start with the present files, and has not come to answer."""
+    has_unlisted_data: bool = False
+    """It has data of the cluster that came with its storage, and no id of a member to show yet."""
     reached: frozenset[str] = frozenset()
     """The URLs to which other members are about to move, and that take its connections."""
 
@@ -567,9 +569,15 @@ class Facts(ModelFacts):
         return replace(self.view, members=rest).list_full_without(member, is_leaving=True)
 
     @property
+    def data_holders(self) -> tuple[UnitName, ...]:
+        """The other units that show a member, or its data. One that leaves may have the only copy."""
+        shown = (*self.peers, *self.leavers)
+        return tuple(peer.unit for peer in shown if peer.member_id or peer.has_unlisted_data)
+
+    @property
     def has_shown_members(self) -> bool:
-        """Whether another unit shows that it is a member. One that leaves may have the only copy."""
-        return any(peer.member_id for peer in (*self.peers, *self.leavers))
+        """Whether there is such a unit."""
+        return bool(self.data_holders)
 
     @property
     def has_lost_voters(self) -> bool:

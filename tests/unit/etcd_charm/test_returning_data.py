@@ -16,6 +16,7 @@ from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.storage import DataDirectory
+from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_machine_steps import machine
 from tests.unit.etcd_charm.test_workload_files import authorities, paths
@@ -176,6 +177,28 @@ def test_nothing_is_founded_again_while_a_unit_with_the_data_leaves(bench):
     assert "bootstrap-again" not in state.unit_status.message
     with pytest.raises(testing.ActionFailed, match="the cluster exists"):
         b.run(b.context.on.action("bootstrap-again", params={"confirm": "t"}), state)
+
+
+def test_an_empty_leader_knows_of_storage_whose_member_does_not_answer(bench):
+    """It waits after a rebuild, or is an etcd without a quorum. Its data may be all that is left."""
+    founded = bench().found()
+    app = founded.get_relations("cluster")[0].local_app_data
+    units = {"etcd/3": "active", "etcd/4": "active"}
+
+    def start(b, other: dict[int, dict[str, str]], *, is_leader: bool) -> testing.State:
+        peer = testing.PeerRelation("cluster", local_app_data=app, peers_data=other)
+        state = testing.State(leader=is_leader, relations={peer}, secrets=founded.secrets)
+        return b.run(b.context.on.start(), state)
+
+    holder, empty = bench(4, units), bench(3, units)
+    holder.engine.data, holder.engine.refusal = DataState.OURS, "the engine is starting"
+    shown = peer_bag(start(holder, {3: {}}, is_leader=False))
+    state = start(empty, {4: shown}, is_leader=True)
+    assert state.unit_status.message == "waiting for an answer of etcd/4"
+    with pytest.raises(testing.ActionFailed, match="the cluster exists"):
+        empty.run(empty.context.on.action("bootstrap-again"), state)
+    with pytest.raises(testing.ActionFailed, match="confirm that with"):
+        empty.run(empty.context.on.action("rebuild-cluster"), state)
 
 
 def test_a_member_of_a_unit_that_is_gone_says_that_its_quorum_is():

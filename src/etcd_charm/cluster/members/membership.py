@@ -87,9 +87,8 @@ def _say_awaited(facts: Facts) -> str:
     """Return what keeps a unit from joining: the cluster itself may be healthy."""
     if facts.view is not None:
         return "waiting for the cluster to answer with a quorum"
-    members = [peer.unit for peer in (*facts.peers, *facts.leavers) if peer.member_id]
-    if members:
-        return f"waiting for an answer of {', '.join(members)}"
+    if facts.data_holders:
+        return f"waiting for an answer of {', '.join(facts.data_holders)}"
     return "waiting for the members' addresses"
 
 

@@ -95,6 +95,8 @@ CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
 NOT_STARTED: Final = "not-started"
 """`yes` while this unit's member fails to start, or takes long."""
+UNLISTED_DATA: Final = "unlisted-data"
+"""`yes` while this unit has data that came with its storage, and has not seen its member yet."""
 REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
@@ -302,6 +304,7 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
         has_not_started=bool(bag.get(NOT_STARTED)),
+        has_unlisted_data=bool(bag.get(UNLISTED_DATA)),
         reached=frozenset(bag.get(REACHED, "").split()),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         zone=bag.get(ZONE, ""),

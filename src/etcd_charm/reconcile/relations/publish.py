@@ -154,7 +154,11 @@ class Publisher:
             content |= {bags.MEMBER_ID: "", bags.ROLE: ""}  # else others would wait for its answer
         if nonce:
             content[bags.NONCE] = nonce
-        bags.write(relation.data[self._charm.unit], content)
+        own = relation.data[self._charm.unit]
+        bags.write(own, content)
+        has_data = facts.engine.data is DataState.OURS and not facts.engine.first_urls
+        is_unlisted = has_data and not own.get(bags.MEMBER_ID)
+        bags.write(own, {bags.UNLISTED_DATA: "yes" if is_unlisted else ""})
         self.show_disk(facts)
 
     def write_nonce(self, nonce: str) -> None:
