@@ -569,6 +569,12 @@ class Facts(ModelFacts):
         return replace(self.view, members=rest).list_full_without(member, is_leaving=True)
 
     @property
+    def has_unlisted_data(self) -> bool:
+        """Whether this unit has the data of a member that has served, and sees no member of its own."""
+        has_served = self.engine.data is DataState.OURS and not self.engine.first_urls
+        return has_served and self.member is None
+
+    @property
     def data_holders(self) -> tuple[UnitName, ...]:
         """The other units that show a member, or its data. One that leaves may have the only copy."""
         shown = (*self.peers, *self.leavers)
@@ -581,8 +587,13 @@ class Facts(ModelFacts):
 
     @property
     def has_lost_voters(self) -> bool:
-        """Whether the units of all voters are gone: what is left here never was the whole data."""
+        """Whether the units of all voters are gone: what is left here never was the whole data.
+
+        A voter whose storage is back stays listed with its former name and address until there is a quorum.
+        """
         if self.view is None or self.view.has_quorum or not self.view.voters:
+            return False
+        if self.has_unlisted_data or any(peer.has_unlisted_data for peer in self.peers):
             return False
         names = {name_member(unit) for unit in self.units_known}
         return not any(v.name in names or v.is_reachable for v in self.view.voters)

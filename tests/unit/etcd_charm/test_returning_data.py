@@ -8,7 +8,7 @@ from ops import testing
 
 from etcd_charm.cluster.facts import DataState, EngineFacts, LogPosition, Rebuild, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
-from etcd_charm.cluster.members.rebuild import find_outlived
+from etcd_charm.cluster.members.rebuild import find_obstacle, find_outlived
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import Level, describe
 from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, StopForRebuild
@@ -209,6 +209,18 @@ def test_a_member_of_a_unit_that_is_gone_says_that_its_quorum_is():
     report = describe(known, decide(known))
     assert report.level is Level.BLOCKED
     assert "1 of 3 members answer, no quorum" in report.message
+
+
+@pytest.mark.parametrize("is_here", [True, False])
+def test_a_voter_whose_storage_is_back_at_another_address_is_not_lost(is_here):
+    """Nobody answers where the list has the voters, and none of their names is a unit's."""
+    lost = view(*(member(number, is_reachable=False) for number in (7, 8)), has_quorum=False)
+    known = facts(1, view=lost)
+    if not is_here:
+        peers = tuple(dataclasses.replace(one, has_unlisted_data=True) for one in known.peers)
+        known = dataclasses.replace(known, engine=EngineFacts(), peers=peers)
+    assert "run restore" not in describe(known, decide(known)).message
+    assert not find_obstacle(known)
 
 
 def test_founding_again_forgets_the_users_of_the_cluster_before(bench):

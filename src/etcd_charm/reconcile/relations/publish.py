@@ -156,8 +156,7 @@ class Publisher:
             content[bags.NONCE] = nonce
         own = relation.data[self._charm.unit]
         bags.write(own, content)
-        has_data = facts.engine.data is DataState.OURS and not facts.engine.first_urls
-        is_unlisted = has_data and not own.get(bags.MEMBER_ID)
+        is_unlisted = facts.has_unlisted_data and not own.get(bags.MEMBER_ID)
         bags.write(own, {bags.UNLISTED_DATA: "yes" if is_unlisted else ""})
         self.show_disk(facts)
 
