@@ -44,7 +44,7 @@ from tests.simulation.charm.typist import (
 )
 from tests.simulation.charm.whole_model import Fault, WholeModel
 
-FAILED_ONCE = (40614, 491448)
+FAILED_ONCE = (40614, 491448, 870149)
 FAILED_BESIDE_AN_AUTHORITY = (2, 57, 5125, 850116)
 PLANTED = (
     (SleepyModel, 1, "it is not valid now"),

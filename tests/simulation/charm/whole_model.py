@@ -457,10 +457,9 @@ class WholeModel(Machines):
         shown = f"{agent.actor.name} shows {agent.status}"
         if not agent.status.message:
             raise Fault(f"{shown}, without a reason")
-        if "or remove the unit" in agent.status.message:
-            cluster = agent.actor.cluster
-            if cluster is not None and not cluster.has_quorum():
-                raise Fault(f"{shown}, and the cluster has no quorum without it")
+        # The last cluster counts: a restore may have replaced the one of this unit's data.
+        if "or remove the unit" in agent.status.message and not self.clusters[-1].has_quorum():
+            raise Fault(f"{shown}, and the cluster has no quorum without it")
         is_told = any(words in agent.status.message for words in BY_PEERS)
         is_woken = bool(agent.machine.wakes) or is_told
         if agent.status.name == "waiting" and not is_woken:
