@@ -367,6 +367,7 @@ class World(Machines):
             rotation_step=rotation.describe_step(facts),
             rebuild_step=rebuild.describe_step(facts),
             reached=facts.reached,
+            has_unlisted_data=facts.has_unlisted_data and not member_id,
         )
         nonce = unit.nonce
         if any(isinstance(step, MEMBERSHIP_STEPS) for step in done):
