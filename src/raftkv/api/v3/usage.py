@@ -148,6 +148,8 @@ def keys(host: Host, call: Call, data: bytes) -> None:
     if call.identity is not None:
         everything = m.RangeRequest(asked.prefix or b"\0", prefix_end(asked.prefix))
         policy.check_range(call.identity.rights, everything)
+    if host.machine.kv.refusal is not None:  # the keys are yet to come
+        raise host.machine.kv.refusal.copy()
     _Counting(host, call, asked).step()
 
 

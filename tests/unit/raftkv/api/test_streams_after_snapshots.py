@@ -10,6 +10,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
+from etcdwire.own_services.usage import UsageRequest
 from etcdwire.protobuf import encode
 from raftkv.api.access import Caller
 from raftkv.api.pages import plain
@@ -81,6 +82,7 @@ def test_an_observer_of_a_standby_that_is_being_filled_again() -> None:
     leader.machine.standby.phase = Phase.COPYING
     install(member, leader)
     assert stream.error == COPY_INCOMPLETE
+    assert member.call("Keys", UsageRequest(), USER).error == COPY_INCOMPLETE
 
 
 def secured_v2() -> OneMember:
