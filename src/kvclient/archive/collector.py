@@ -56,6 +56,8 @@ class Collector:
     age_s: float = AGE_S
     newest: Sequence[Row] = ()
     """Among them all rows of the revision before the next, as far as they are known."""
+    first_revision: int = 0
+    """From here on no change is missing."""
     _builder: SegmentBuilder | None = None
     _due_s: float = 0.0
     _leases: dict[int, int] = field(default_factory=dict)
@@ -168,7 +170,7 @@ class Collector:
     def skip(self, compact_revision: int) -> str:
         """Go on behind a compaction that came before the archive; what there is to say of it."""
         first, self.next_revision = self.next_revision, compact_revision + 1
-        self.newest = ()
+        self.newest, self.first_revision = (), self.next_revision
         return (
             f"revisions {first} to {compact_revision} were compacted before they were archived: "
             f"take a new snapshot, as changes after revision {compact_revision} continue only "

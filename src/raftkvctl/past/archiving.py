@@ -15,10 +15,10 @@ from typing import Final
 
 from etcdwire.changes.segments import Span
 from kvclient import Client
-from kvclient.archive.chain import find_end
+from kvclient.archive.chain import find_begin, find_end
 from kvclient.archive.collector import REMEDY, Collector
 from kvclient.archive.errors import DivergedError
-from kvclient.archive.folder import drop_partial, read_end, write_segment
+from kvclient.archive.folder import drop_partial, list_spans, read_end, write_segment
 from kvclient.archive.following import Following, look_at_any
 from kvclient.archive.recognition import has_other_keys
 from kvclient.archive.verification import verify
@@ -83,7 +83,7 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
             collector,
             lambda name, data: _keep(folder, name, data, signals),
             _say,
-            partial(_write_metrics, arguments.metrics_file),
+            partial(_write_metrics, arguments.metrics_file, collector),
         )
         signals = stop_on_signals(following.stop)
         _say(f"Archiving changes from revision {collector.next_revision} on in {folder}")
@@ -111,11 +111,14 @@ def _keep(folder: Path, name: str, data: bytes, signals: Sequence[int]) -> None:
             return
 
 
-def _write_metrics(file: Path | None, revision: int, second: int) -> None:
+def _write_metrics(file: Path | None, collector: Collector, revision: int, second: int) -> None:
     """All changes up to a revision are kept, and there was none after it until this second."""
     if file is None:
         return
     text = (
+        "# HELP raftkv_archive_first_revision From here on no change is missing.\n"
+        "# TYPE raftkv_archive_first_revision gauge\n"
+        f"raftkv_archive_first_revision {collector.first_revision}\n"
         "# HELP raftkv_archive_revision Up to here every change is kept.\n"
         "# TYPE raftkv_archive_revision gauge\n"
         f"raftkv_archive_revision {revision}\n"
@@ -174,13 +177,13 @@ def _begin(client: Client, folder: Path, revision: int) -> Collector:
         raise UsageError(f"--rev={revision} is in the future: the last one is {look.revision}")
     if end is None:
         first = max(revision or look.revision + 1, 2)  # the first revision has no change
-        collector = Collector(first)
+        collector = Collector(first, first_revision=first)
     else:
         last, newest = end
         if revision not in (0, last.last + 1):
             raise UsageError(f"--rev={revision}: {folder} goes on at revision {last.last + 1}")
         collector = Collector(last.last + 1, last.cluster_id, last.last_second)
-        collector.newest = newest
+        collector.newest, collector.first_revision = newest, find_begin(list_spans(folder))
     collector.see(cluster_id, look)
     if has_other_keys(client, folder):
         raise DivergedError(f"the cluster has other keys than the end of the archive: {REMEDY}")

@@ -592,6 +592,28 @@ def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
         assert verify(disk).runs == (Span(revision, last),)
 
 
+def test_the_metrics_show_a_gap(tmp_path: Path) -> None:
+    changes, metrics = tmp_path / "changes", tmp_path / "archive.prom"
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+
+        def archive_one() -> int:
+            """Archive one more change; return what the metrics then call the first."""
+            archiving = start_archive(cluster.endpoints, changes, f"--metrics-file={metrics}")
+            line = f"raftkv_archive_revision {client.put('a', '1')}\n"
+            wait_for(lambda: metrics.exists() and line in metrics.read_text(), 20, "it is kept")
+            archiving.terminate()
+            archiving.communicate(timeout=30)
+            return int(metrics.read_text().split("\nraftkv_archive_first_revision ")[1].split()[0])
+
+        assert [archive_one(), archive_one()] == [2, 2]
+        client.put("b", "1")
+        compacted = client.put("b", "2")
+        client.compact(compacted)
+        cluster.kill()  # its memory still has what was compacted
+        cluster.start_members()
+        assert [archive_one(), archive_one()] == [compacted + 1, compacted + 1]
+
+
 def test_all_is_kept_when_the_whole_cluster_is_lost(tmp_path: Path) -> None:
     changes = tmp_path / "changes"
     changes.mkdir()
