@@ -61,7 +61,7 @@ revoke-client-certificate:
   additionalProperties: false
 list-certificates:
   description: |
-    List the client certificates that were issued and have not ended.
+    List the client certificates that have not ended.
     The list includes those of related applications, those that were revoked, and those of an authority that
     `rotate-ca drop-old=true` has dropped. Results: `output`, and `expires-in-days` of the first certificate
     of this unit that ends.
