@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import calendar
 import contextlib
+import errno
 import glob
 import logging
 import math
@@ -21,6 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.api.audit.lines import AuditedRequest, AuditLines, EndedPut, dropped_line
+from raftkv.log.segment import sync_directory
 from raftkv.server.audit_files import AuditFiles
 from raftkv.server.settings.audit_settings import AuditSettings
 
@@ -28,6 +30,8 @@ WAITING_BYTES_MAX: Final = 16 << 20
 """Lines that are not written yet; what exceeds it is dropped."""
 GATHER_S: Final = 0.1
 """Lines are written together: at most so late."""
+SYNC_S: Final = 1.0
+"""Lines are synced so much later: the Raft log may share the disk, and waits for each sync there."""
 BYTES_TOGETHER: Final = 256 << 10
 STOP_TIMEOUT_S: Final = 2.0
 HUNG_S: Final = 1.0
@@ -88,6 +92,10 @@ class AuditLog(threading.Thread):
         self._has_failed = False
         self._is_overfull = False
         self._hung_at_s = math.inf
+        self._unsynced = 0
+        """Lines that a power cut would take."""
+        self._sync_at_s = math.inf
+        self._is_name_synced = False
 
     def _open(self) -> int:
         if self._path == "stderr":
@@ -163,7 +171,7 @@ class AuditLog(threading.Thread):
     def run(self) -> None:
         """Write until stopped."""
         while True:
-            self._has_work.wait()
+            self._has_work.wait(self._sync_at_s - time.monotonic() if self._unsynced else None)
             is_over = self._is_stopping.wait(GATHER_S)
             self._has_work.clear()
             self._is_awake = False  # what comes from now on sets the event again
@@ -173,9 +181,32 @@ class AuditLog(threading.Thread):
                 self._reopen()
             if not self._write_all():
                 self._has_work.set()  # try again after a while
+            if is_over or time.monotonic() >= self._sync_at_s:
+                self._sync()
             self._hung_at_s = math.inf
             if is_over:
                 return
+
+    def _sync(self) -> None:
+        """Make the lines durable. Where that fails they count as dropped: see ``disk_answers``."""
+        count, self._unsynced, self._sync_at_s = self._unsynced, 0, math.inf
+        if not count:
+            return
+        try:
+            os.fsync(self._file)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # else this file system has no syncs
+                self._note_failure(error)
+                self._reported -= count
+        if not self._is_name_synced:
+            self._is_name_synced = True
+            with contextlib.suppress(OSError):  # it may not be allowed to read the directory
+                sync_directory(Path(os.path.realpath(self._path)).parent)
+
+    def _note_failure(self, error: OSError) -> None:
+        if not self._has_failed:
+            _LOG.error("cannot write the audit log, requests wait for it: %s", error)
+        self._has_failed = True
 
     def _reopen(self) -> None:
         try:
@@ -185,12 +216,13 @@ class AuditLog(threading.Thread):
 
     def _change_file(self) -> None:
         file = self._open()
+        self._sync()
         os.close(self._file)
-        self._file = file
+        self._file, self._is_name_synced = file, False
 
     def _move_full(self, size: int) -> None:
         """Go on in a new file once this one is full. What fails is tried again after the next lines."""
-        if not 0 < self._size_max <= size or self._path == "stderr":
+        if not 0 < self._size_max <= size:
             return
         try:
             self._set_aside(Path(self._path))
@@ -238,7 +270,7 @@ class AuditLog(threading.Thread):
 
     def _append(self, data: bytes) -> bool:
         """Append whole lines, or nothing. Where a part cannot be taken back, only the rest waits."""
-        status, size = os.fstat(self._file), len(data)
+        status, size, count = os.fstat(self._file), len(data), data.count(b"\n")
         try:
             if self._path != "stderr" and not status.st_nlink:  # deleted: nobody would read it
                 self._change_file()
@@ -246,9 +278,7 @@ class AuditLog(threading.Thread):
             while data:
                 data = data[os.write(self._file, data) :]
         except OSError as error:
-            if not self._has_failed:
-                _LOG.error("cannot write the audit log, requests wait for it: %s", error)
-            self._has_failed = True
+            self._note_failure(error)
             try:
                 os.ftruncate(self._file, status.st_size)
             except OSError:  # a pipe, a file that may only grow, or a disk that fails
@@ -257,6 +287,8 @@ class AuditLog(threading.Thread):
         if self._has_failed:
             _LOG.info("the audit log is written again")
         self._has_failed = False
-        if stat.S_ISREG(status.st_mode):
+        if stat.S_ISREG(status.st_mode) and self._path != "stderr":
+            self._unsynced += count
+            self._sync_at_s = min(self._sync_at_s, time.monotonic() + SYNC_S)
             self._move_full(status.st_size + size)
         return True

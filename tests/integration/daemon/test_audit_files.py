@@ -1,0 +1,77 @@
+"""What the audit log does to its files: syncs, links and pipes."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from etcdwire.messages import PutRequest
+from etcdwire.protobuf import encode
+from raftkv.api.audit.lines import NO_SENDER, PUT, AuditedRequest, AuditFilter
+from raftkv.server.audit_log import AuditLog
+from raftkv.server.settings.audit_settings import AuditSettings
+from tests.integration.daemon.test_audit_log import read_lines
+from tests.kit.waiting import wait_for
+
+
+@contextmanager
+def running(file: Path, size_max: int = 0) -> Iterator[AuditLog]:
+    log = AuditLog(AuditSettings(str(file), AuditFilter(), size_max, former_max=2))
+    log.begin(lambda _: None)
+    try:
+        yield log
+    finally:
+        log.stop()
+
+
+def note(log: AuditLog, key: bytes) -> None:
+    log.note(AuditedRequest(PUT, encode(PutRequest(key)), NO_SENDER, time.time()))
+
+
+@pytest.mark.parametrize("then", ["nothing", "full", "moved", "stop"])
+def test_lines_and_their_file_s_name_outlast_a_power_cut(
+    then: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "audit.log"
+    synced: dict[int, int] = {}
+
+    def sync(descriptor: int) -> None:
+        status = os.fstat(descriptor)
+        synced[status.st_ino] = status.st_size
+
+    monkeypatch.setattr(os, "fsync", sync)
+    with running(file, size_max=int(then == "full")) as log, file.open("rb") as first:
+        note(log, b"k")
+        wait_for(lambda: os.fstat(first.fileno()).st_size, 10, "it is written")
+        if then == "moved":
+            file.rename(tmp_path / "audit.log.1")
+            log.reopen()
+        if then == "stop":
+            log.stop()
+        wait_for(lambda: tmp_path.stat().st_ino in synced, 10, "the name is synced")
+        status = os.fstat(first.fileno())
+        assert synced[status.st_ino] == status.st_size
+
+
+def test_lines_whose_sync_failed_count_as_dropped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(_: int) -> None:
+        monkeypatch.undo()
+        raise OSError(errno.EIO, "Input/output error")
+
+    file = tmp_path / "audit.log"
+    monkeypatch.setattr(os, "fsync", fail)
+    with running(file) as log:
+        files = log.files
+        assert files is not None
+        note(log, b"k")
+        wait_for(lambda: files.search((b"k", b""), 0, 0, 0).dropped, 10, "a search says so")
+        note(log, b"next")
+    assert [line.get("dropped") for line in read_lines(file)] == [None, 1, None]
