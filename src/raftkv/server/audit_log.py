@@ -70,6 +70,7 @@ class AuditLog(threading.Thread):
         self._former_max = settings.former_max
         self._lines = AuditLines(settings.wanted)
         self._file = self._open()
+        self._is_pipe = self._path != "stderr" and stat.S_ISFIFO(os.fstat(self._file).st_mode)
         self.files: AuditFiles | None = None
         """None for a pipe or a device: what went there cannot be searched."""
         if settings.file != "stderr" and stat.S_ISREG(os.fstat(self._file).st_mode):
@@ -101,6 +102,15 @@ class AuditLog(threading.Thread):
         if self._path == "stderr":
             return os.dup(2)
         return os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+
+    def _open_pipe(self) -> int:
+        """Its reader makes it anew: a file in its place would take the lines, and the name.
+
+        Nor does this wait for a reader: none comes to a pipe that is replaced meanwhile.
+        """
+        file = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_CLOEXEC)
+        os.set_blocking(file, True)
+        return file
 
     def _ends_within_line(self) -> bool:
         """As after a power cut: the next line is not to be lost with that one."""
@@ -215,7 +225,7 @@ class AuditLog(threading.Thread):
             _LOG.error("cannot reopen the audit log, it goes on in the old file: %s", error)
 
     def _change_file(self) -> None:
-        file = self._open()
+        file = self._open_pipe() if self._is_pipe else self._open()
         self._sync()
         os.close(self._file)
         self._file, self._is_name_synced = file, False
@@ -272,7 +282,8 @@ class AuditLog(threading.Thread):
         """Append whole lines, or nothing. Where a part cannot be taken back, only the rest waits."""
         status, size, count = os.fstat(self._file), len(data), data.count(b"\n")
         try:
-            if self._path != "stderr" and not status.st_nlink:  # deleted: nobody would read it
+            may_be_read = self._path == "stderr" or (self._is_pipe and not self._has_failed)
+            if not (status.st_nlink or may_be_read):  # deleted
                 self._change_file()
                 status = os.fstat(self._file)
             while data:

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 
@@ -75,3 +76,23 @@ def test_lines_whose_sync_failed_count_as_dropped(
         wait_for(lambda: files.search((b"k", b""), 0, 0, 0).dropped, 10, "a search says so")
         note(log, b"next")
     assert [line.get("dropped") for line in read_lines(file)] == [None, 1, None]
+
+
+def test_a_pipe_is_left_to_its_reader(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    pipe = tmp_path / "pipe"
+
+    def make() -> BinaryIO:
+        os.mkfifo(pipe)
+        return os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0)
+
+    with make() as first, running(pipe) as log:
+        pipe.unlink()
+        note(log, b"first")
+        wait_for(lambda: b"first" in (first.read() or b""), 10, "who has it open reads on")
+        first.close()
+        note(log, b"second")
+        wait_for(lambda: "cannot write" in caplog.text, 10, "it says so")
+        log.reopen()
+        wait_for(lambda: "cannot reopen" in caplog.text, 10, "it has tried again")
+        with make() as second:
+            wait_for(lambda: b"second" in (second.read() or b""), 10, "the line has waited")
