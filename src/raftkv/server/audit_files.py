@@ -134,8 +134,11 @@ class AuditFiles:
     def _list(self, since_ms: int) -> list[tuple[int, Path]]:
         """Number and path of each file, the newest first."""
         found = []
-        name = glob.escape(self._path.name)
-        for path in (self._path, *self._path.parent.glob(f"{name}[.-]*")):
+        names = {self._path, Path(os.path.realpath(self._path))}  # it may be a link
+        others = (
+            path for one in names for path in one.parent.glob(f"{glob.escape(one.name)}[.-]*")
+        )
+        for path in (self._path, *others):
             try:
                 status = path.stat()
             except OSError:

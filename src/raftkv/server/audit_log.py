@@ -13,6 +13,7 @@ import glob
 import logging
 import math
 import os
+import re
 import stat
 import threading
 import time
@@ -36,6 +37,8 @@ BYTES_TOGETHER: Final = 256 << 10
 STOP_TIMEOUT_S: Final = 2.0
 HUNG_S: Final = 1.0
 """Once the disk has kept this thread waiting so long, a search tells of the lines that it lacks."""
+_INHERITED: Final = re.compile(r"stderr|/dev/std(out|err)|/(dev|proc/\w+)/fd/\d+")
+"""Whoever started the member owns the file behind these."""
 _STAMP: Final = "%Y%m%dT%H%M%SZ"
 _LOG: Final = logging.getLogger("raftkv.audit")
 
@@ -72,8 +75,8 @@ class AuditLog(threading.Thread):
         self._file = self._open()
         self._is_pipe = self._path != "stderr" and stat.S_ISFIFO(os.fstat(self._file).st_mode)
         self.files: AuditFiles | None = None
-        """None for a pipe or a device: what went there cannot be searched."""
-        if settings.file != "stderr" and stat.S_ISREG(os.fstat(self._file).st_mode):
+        """None for a pipe, a device or an inherited descriptor: that is neither searched nor limited."""
+        if not _INHERITED.fullmatch(self._path) and stat.S_ISREG(os.fstat(self._file).st_mode):
             self.files = AuditFiles(settings.file, self._count_unwritten)
         self._call_soon: Callable[[Callable[[], None]], object] = lambda _: None
         self._puts: list[EndedPut] = []
@@ -235,7 +238,7 @@ class AuditLog(threading.Thread):
         if not 0 < self._size_max <= size:
             return
         try:
-            self._set_aside(Path(self._path))
+            self._set_aside(Path(os.path.realpath(self._path)))  # a link stays
             self._change_file()
         except OSError as error:
             if not self._is_overfull:
@@ -298,7 +301,7 @@ class AuditLog(threading.Thread):
         if self._has_failed:
             _LOG.info("the audit log is written again")
         self._has_failed = False
-        if stat.S_ISREG(status.st_mode) and self._path != "stderr":
+        if self.files is not None and stat.S_ISREG(status.st_mode):
             self._unsynced += count
             self._sync_at_s = min(self._sync_at_s, time.monotonic() + SYNC_S)
             self._move_full(status.st_size + size)

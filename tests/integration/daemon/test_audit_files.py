@@ -96,3 +96,25 @@ def test_a_pipe_is_left_to_its_reader(tmp_path: Path, caplog: pytest.LogCaptureF
         wait_for(lambda: "cannot reopen" in caplog.text, 10, "it has tried again")
         with make() as second:
             wait_for(lambda: b"second" in (second.read() or b""), 10, "the line has waited")
+
+
+def test_a_link_to_another_disk_outlasts_a_full_file(tmp_path: Path) -> None:
+    link, file = tmp_path / "audit.log", tmp_path / "disk" / "real.log"
+    file.parent.mkdir()
+    link.symlink_to(file)
+    with running(link, size_max=1) as log:
+        note(log, b"k")
+    assert link.is_symlink()
+    assert len(list(file.parent.iterdir())) == 2
+    assert log.files is not None
+    first = log.files.search((b"k", b""), 0, 0, 0)
+    assert len(log.files.search((b"k", b""), 0, first.next_file_id, 0).lines) == 1
+
+
+def test_the_file_behind_an_inherited_descriptor_keeps_its_name(tmp_path: Path) -> None:
+    file = tmp_path / "output"
+    with file.open("w") as opened, running(Path(f"/dev/fd/{opened.fileno()}"), size_max=1) as log:
+        note(log, b"k")
+    assert log.files is None
+    assert list(tmp_path.iterdir()) == [file]
+    assert [line["key"] for line in read_lines(file)] == ["k"]
