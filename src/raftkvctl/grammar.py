@@ -226,7 +226,8 @@ def _flag(
         if not equals or value in _TRUE:
             return [name], 0
         return ([] if value in _FALSE else [word]), 0
-    if equals or action.nargs == "?" or following is None:
+    has_value = equals or name not in action.option_strings  # as in -wjson
+    if has_value or action.nargs == "?" or following is None:
         return [word], 0
     return [f"{name}={following}" if name.startswith("--") else name + following], 1
 

@@ -68,6 +68,8 @@ def parser() -> grammar.Parser:
         ("--endpoints get put k v", "put", {"endpoints": "get", "key": "k", "value": "v"}),
         ("--user help get k", "get", {"user": "help", "key": "k"}),
         ("-w get get k", "get", {"write_out": "get", "key": "k"}),
+        ("get -wjson k", "get", {"write_out": "json", "key": "k"}),
+        ("-wjson get --prefix k", "get", {"write_out": "json", "prefix": True, "key": "k"}),
         ("--lease 7 put k v", "put", {"lease": "7", "key": "k"}),
         ("--lease=7 put k v", "put", {"lease": "7", "key": "k"}),
         ("--prefix get k", "get", {"prefix": True, "key": "k"}),
