@@ -6,19 +6,21 @@ import argparse
 import json
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import timedelta
 from heapq import nlargest
+from statistics import median_low
 from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.key_ranges import prefix_end
 from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse, read_range
 from kvclient import Client, KvClientError, RequestError
-from kvclient.archive.times import parse_time
+from kvclient.archive.times import parse_time, read_time
 from raftkvctl import printing
-from raftkvctl.cluster.diagnosing import find_span
+from raftkvctl.cluster.diagnosing import END_MS, ask_samples, find_span
 from raftkvctl.cluster.reaching import connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.options import Options, UsageError, connect
@@ -29,6 +31,8 @@ AGAIN_MAX: Final = 3
 """So often a log may be rotated while it is read."""
 COARSE_MS: Final = 2000
 """The time of a file may be so much before that of its last line."""
+SKEW_MS: Final = 1000
+"""A smaller difference of clocks may be that of the ways to the members."""
 HEADS: Final = ("TIME (UTC)", "USER", "FROM", "REQUEST", "KEYS", "RESULT")
 NAMED_MAX: Final = 3
 """Changes of one transaction that a line names."""
@@ -64,21 +68,50 @@ def _audit(options: Options, arguments: argparse.Namespace) -> int:
     key = arguments.key.encode("utf-8", "surrogateescape")
     end = prefix_end(key) if arguments.prefix else b""
     wanted = AuditRequest(key or b"\0", end, since_ms, arguments.limit)
-    records, missing = _ask_all(options, wanted)
+    records, missing, clocks = _ask_all(options, wanted)
+    records = _order(records, clocks)[-arguments.limit :]
     if options.output == "json":
         printing.print_plain(records)
     elif records:
         _print(records)
-    for line in missing:
+    for line in (*_describe_clocks(clocks), *missing):
         print(line, file=sys.stderr)
     if not records and not missing:
         print("No member has logged a change of it.", file=sys.stderr)
     return EXIT_ERROR if missing else 0
 
 
-def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any]], list[str]]:
-    """The last changes that any member logged, and whose log is missing."""
+def _order(records: list[dict[str, Any]], clocks: Mapping[str, int]) -> list[dict[str, Any]]:
+    """By the clock that is in the middle of all."""
+    usual_ms = median_low(clocks.values()) if clocks else 0
+
+    def find_time(record: dict[str, Any]) -> str:
+        text, ahead_ms = str(record["time"]), clocks[record["member"]] - usual_ms
+        if abs(ahead_ms) >= SKEW_MS:
+            with suppress(ValueError, OverflowError):  # a damaged line
+                moment = read_time(text) - timedelta(milliseconds=ahead_ms)
+                return moment.isoformat(timespec="milliseconds")
+        return text
+
+    return sorted(records, key=find_time)
+
+
+def _describe_clocks(clocks: Mapping[str, int]) -> Iterator[str]:
+    for name, ahead_ms in clocks.items():
+        if abs(ahead_ms) >= SKEW_MS:
+            yield (
+                f"The clock of {name} is {abs(ahead_ms) / 1000:.0f} s "
+                f"{'ahead of' if ahead_ms > 0 else 'behind'} this machine's: its lines show its own "
+                "times, and are ordered as if it had always been"
+            )
+
+
+def _ask_all(
+    options: Options, wanted: AuditRequest
+) -> tuple[list[dict[str, Any]], list[str], dict[str, int]]:
+    """The last changes that each member logged, whose log is missing, and how far clocks are ahead."""
     records: list[dict[str, Any]] = []
+    clocks: dict[str, int] = {}
     missing = []
     unable = able = 0
     with connect(options) as client:
@@ -90,7 +123,10 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
             continue
         try:
             with connect_member(options, member) as one:
-                found, gaps = _ask(one, wanted, name)
+                clocks[name] = ahead_ms = ask_samples(one, END_MS)[1] or 0
+                # One that is ahead may have been right until a moment ago.
+                since_ms = max(wanted.since_ms + min(ahead_ms, 0), 0)
+                found, gaps = _ask(one, replace(wanted, since_ms=since_ms), name)
                 able += 1
                 records += found
                 missing += [f"{gap}: changes may be missing" for gap in gaps]
@@ -102,8 +138,7 @@ def _ask_all(options: Options, wanted: AuditRequest) -> tuple[list[dict[str, Any
             missing.append(f"The changes that {name} carried out are missing: {reason}")
     if unable and not able:
         raise KvClientError("this server has no audit log: raftkvd keeps one")
-    records.sort(key=lambda record: str(record["time"]))
-    return records[-wanted.limit :] if wanted.limit else records, missing
+    return records, missing, clocks
 
 
 def _ask(

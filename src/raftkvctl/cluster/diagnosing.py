@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
-from kvclient import KvClientError, RequestError
+from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.phases import read_part
 from kvclient.archive.times import format_time, read_time
 from raftkvctl import printing
@@ -152,10 +152,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
         try:
             with connect_member(options, member) as one:
                 while True:
-                    request = SamplesRequest(after_ms, END_MS)
-                    asked_ms = _now_ms()
-                    answer = one.call(SAMPLES_PATH, request, SamplesResponse)
-                    history.ahead_ms = _find_ahead_ms(asked_ms, answer.now_ms, _now_ms())
+                    answer, history.ahead_ms = ask_samples(one, after_ms)
                     history.is_just_started = answer.is_just_started
                     if not answer.samples:
                         break
@@ -172,6 +169,13 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
     if unable and len(missing) == len(members):
         raise KvClientError("this server keeps no samples: raftkvd does")
     return histories, missing
+
+
+def ask_samples(client: Client, after_ms: int) -> tuple[SamplesResponse, int | None]:
+    """Some samples of a member, and by how much its clock is ahead of this machine's."""
+    asked_ms = _now_ms()
+    answer = client.call(SAMPLES_PATH, SamplesRequest(after_ms, END_MS), SamplesResponse)
+    return answer, _find_ahead_ms(asked_ms, answer.now_ms, _now_ms())
 
 
 def _now_ms() -> int:

@@ -31,6 +31,7 @@ from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_interrupted_commands import inherited
+from tests.kit.clocks import WrongClock, find_library
 from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
@@ -377,6 +378,31 @@ def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:
         assert missing.returncode == 1
         assert "The changes that m1 carried out are missing" in missing.stderr
         assert len(missing.stdout.splitlines()) == 3
+
+
+def test_a_wrong_clock_neither_hides_a_change_nor_moves_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    library = find_library()
+    if library is None:
+        pytest.skip("it needs faketime")
+    with Cluster("raftkv", tmp_path, 2) as cluster:
+        cluster.kill()
+        for member, offset_s in zip(cluster.members, (3600, -3600), strict=True):
+            member.arguments.append(f"--audit-log={tmp_path / member.name}.audit")
+            WrongClock(member, library).set(offset_s)
+        cluster.start_members()
+        cluster.wait_published()
+        for member in cluster.members:
+            with cluster.client([member.client_url]) as client:
+                client.put("k", "")
+            file = tmp_path / f"{member.name}.audit"
+            wait_for(partial(read_lines, file), 20, "it has logged")
+        for flag, names in (("--since=10m", ["m0", "m1"]), ("--limit=1", ["m1"])):
+            assert run(["--endpoints", cluster.endpoints[0], "audit", "k", "-wjson", flag]) == 0
+            told = capsys.readouterr()
+            assert [line["member"] for line in json.loads(told.out)] == names
+            assert "The clock of m1 is 3600 s behind" in told.err
 
 
 def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
