@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import replace
@@ -32,6 +33,8 @@ class MemberTimes:
     name: str
     member_id: int
     moments: Sequence[Moment]
+    ahead_s: int = 0
+    """Of this machine's clock, at present."""
 
     def find_moment(self, revision: int) -> Moment | None:
         """When a revision was made; nothing if it is newer than all that was noted."""
@@ -73,7 +76,36 @@ class MemberTimes:
         return bool(
             (before and not before.is_late and before.second >= second + SKEW_S)
             or (after and not after.is_late and after.second < second - SKEW_S)
+            # It may have been away for those two, and know that time all the same.
+            or self.guess_revision(second - SKEW_S) > revision
+            or 0 < self.guess_revision(second + SKEW_S) < revision
         )
+
+    def guess_revision(self, second: int) -> int:
+        """As ``find_revision``; 0 if this member does not know."""
+        try:
+            return self.find_revision(second)
+        except ArchiveError:
+            return 0
+
+
+def find_agreed(members: Sequence[MemberTimes], second: int) -> int:
+    """The last revision that was made before a second began, by the first member that knows.
+
+    Raises:
+        ArchiveError: none does, or clocks differ.
+    """
+    member = next((one for one in members if one.guess_revision(second)), members[0])
+    revision = member.find_revision(second)
+    for other in members:
+        differs = abs(other.ahead_s - member.ahead_s) > SKEW_S
+        if other.contradicts(revision, second) or (
+            differs and other.guess_revision(second) != revision
+        ):
+            raise ArchiveError(
+                f"the clocks of {member.name} and {other.name} differ: name a revision"
+            )
+    return revision
 
 
 class NotedTimes:
@@ -122,21 +154,8 @@ class NotedTimes:
         """
         if not self._is_complete:
             self._ask_others()
-        problems: list[ArchiveError] = []
-        for member in self._members:  # first who has noted times for longest
-            try:
-                revision = member.find_revision(second)
-            except ArchiveError as error:
-                problems.append(error)
-                continue
-            for other in self._members:
-                if other.contradicts(revision, second):
-                    raise ArchiveError(
-                        f"the clocks of {member.name} and {other.name} differ: name a revision"
-                    )
-            return revision
-        if problems:
-            raise problems[0]
+        if self._members:  # first who has noted times for longest
+            return find_agreed(self._members, second)
         raise ArchiveError(
             "this server does not note when revisions were made: name a revision, or with "
             "--changes the folder that `archive` writes"
@@ -153,4 +172,7 @@ def _ask(client: Client) -> MemberTimes | None:
         return None
     member_id = answer.header.member_id if answer.header else 0
     moments = unpack_moments(answer.slots)
-    return MemberTimes(answer.name or f"{member_id:x}", member_id, moments) if moments else None
+    if not moments:
+        return None
+    ahead_s = moments[-1].second - int(time.time())  # the last one is the present
+    return MemberTimes(answer.name or f"{member_id:x}", member_id, moments, ahead_s)

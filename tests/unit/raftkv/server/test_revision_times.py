@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import random
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,7 +16,7 @@ from etcdwire.changes.times import SLOT_BYTES, pack_moment, unpack_moments
 from kvclient.archive import ArchiveError
 from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.server.samples.times import RECENT, SLOTS, RevisionTimes
-from raftkvctl.past.noted_times import MemberTimes
+from raftkvctl.past.noted_times import SKEW_S, MemberTimes, find_agreed
 
 NOON = 1_800_000_000
 
@@ -236,6 +239,40 @@ def test_clocks_that_differ_are_found() -> None:
     revision = one.find_revision(NOON + 4000)
     assert not one.contradicts(revision, NOON + 4000)
     assert other.contradicts(revision, NOON + 4000)
+
+
+@pytest.mark.parametrize("ahead_s", [-1000, 1000])
+def test_a_member_that_was_away_contradicts_by_what_it_knows(member: Member, ahead_s: int) -> None:
+    """The other one's clock was wrong, and is right by now."""
+    for is_cut_off in (True, False, True, False):
+        member.is_cut_off = is_cut_off
+        member.live(1000, puts=1)
+    wrong = MemberTimes("m0", 0, [Moment(NOON + ahead_s + n, n + 2) for n in range(4000)])
+    with pytest.raises(ArchiveError, match="the clocks of m0 and m1 differ"):
+        find_agreed([wrong, member.known], NOON + 1500)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_wrong_clock_decides_while_the_others_come_and_go(seed: int, tmp_path: Path) -> None:
+    chance = random.Random(seed)
+    members = [Member(tmp_path / name) for name in "abc"]
+    skews_s = [chance.choice((-100, -20, 0, 20, 100)), 0, 0]
+    members[0].wall_s += skews_s[0]
+    members[0].file.unlink()
+    members[0].start()
+    revisions = [1]
+    for _ in range(10):
+        puts = chance.randrange(2)
+        for one in members:
+            one.is_cut_off = chance.random() < (0.2 if one is members[0] else 0.6)
+        revisions += [max(one.live(1, puts) for one in members) for _ in range(30)]
+    known = [replace(one.known, ahead_s=s) for one, s in zip(members, skews_s, strict=True)]
+    for second in range(SKEW_S, 300 - SKEW_S):
+        if not skews_s[0] and any(one.guess_revision(NOON + second) for one in known):
+            assert find_agreed(known, NOON + second) == revisions[second]
+        with contextlib.suppress(ArchiveError):
+            found = find_agreed(known, NOON + second)
+            assert revisions[second - SKEW_S] <= found <= revisions[second + SKEW_S]
 
 
 def test_a_clock_before_1970_notes_its_beginning() -> None:
