@@ -6,6 +6,7 @@ import shutil
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -156,8 +157,10 @@ def restore(
         raise UsageError(str(error)) from None
 
 
-def demand_end(path: Path, continuation: Continuation) -> None:
+def demand_end(path: Path, continuation: Continuation, *, reads_all: bool) -> None:
     """See whether changes continue a snapshot, without making anything.
+
+    The first one shows whose history it is; ``reads_all`` where they may be of several.
 
     Raises:
         UsageError: the snapshot is damaged, or changes are missing.
@@ -171,9 +174,7 @@ def demand_end(path: Path, continuation: Continuation) -> None:
             for last in deque(database.rows(etcd_form.KEY), 1):
                 raw, row = etcd_form.import_row(*last)
                 newest = int.from_bytes(raw, "big"), row
-            next(
-                follow(database, newest, continuation), None
-            )  # the first shows whose history it is
+            deque(islice(follow(database, newest, continuation), None if reads_all else 1), 0)
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
 

@@ -142,7 +142,7 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
     for path in snapshots:
         wanted = Continuation(folder, 0, 0, found.damaged)
         try:
-            demand_end(path, wanted)
+            demand_end(path, wanted, reads_all=bool(found.foreign))
         except UsageError as error:
             lines.append(f"{path}: {str(error).removeprefix(f'{path}: ')}")
         else:

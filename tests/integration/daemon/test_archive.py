@@ -678,3 +678,35 @@ def test_the_raft_leader_is_left_alone(tmp_path: Path) -> None:
         thread.join()
         status = client.status()
         assert status.member_id != status.leader_id
+
+
+def test_no_snapshot_reaches_the_end_across_two_histories(tmp_path: Path) -> None:
+    """Somebody has merged the folders of two lives of a cluster."""
+    snapshot, later, merged = tmp_path / "first.db", tmp_path / "later.db", tmp_path / "merged"
+    merged.mkdir()
+    with Cluster("raftkv", tmp_path) as cluster:
+        for life, kept in (("one", (2, 3)), ("two", (4,))):
+            changes = tmp_path / life
+            archiving = start_archive(cluster.endpoints, changes)
+            try:
+                with cluster.client() as client:
+                    for revision in (2, 3, 4):
+                        client.put("k", life)
+                        file = changes / name_segment(revision, revision)
+                        wait_for(file.exists, 10, "it is archived")
+                        if revision in kept:
+                            shutil.copy(file, merged)
+                        if (life, revision) in (("one", 2), ("two", 4)):
+                            target = snapshot if life == "one" else later
+                            control(
+                                "--endpoints", *cluster.endpoints, "snapshot", "save", str(target)
+                            )
+            finally:
+                stop_archive(archiving)
+            cluster.kill()
+            shutil.rmtree(tmp_path / "m0")
+            cluster.start_members()
+    done = run_control("archive", str(merged), "--verify", str(snapshot), str(later))
+    assert done.returncode == 1
+    assert f"{snapshot}: {merged / name_segment(4, 4)} has another revision 3" in done.stdout
+    assert f"{later}: revision 4, reaches the end, 4" in done.stdout
