@@ -281,10 +281,42 @@ def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Proble
             continue
         text = f"it is {abs(ahead_ms) / 1000:.0f} s {'ahead' if ahead_ms > 0 else 'behind'}"
         found.append(Problem(CLOCK_WRONG, member.name, "", now_ms, now_ms, text, 1))
-        if not any(sample.clock_jump_ms for sample in member.samples):  # else it was right before
-            for sample in member.samples:
-                sample.ended_ms -= ahead_ms
+        _correct_wrong(member.samples, ahead_ms, now_ms)
     return found
+
+
+def _correct_wrong(samples: list[MemberSample], ahead_ms: int, now_ms: int) -> None:
+    """Give the samples of a clock that is wrong now the right time.
+
+    Before it was set, or the member started, it was right or just as wrong: whichever leaves the
+    shorter absence.
+    """
+    present, earlier = _split_present(samples, now_ms + ahead_ms)
+    since_ms = present[0].ended_ms - present[0].interval_ms - ahead_ms if present else now_ms
+    away_ms = since_ms + SAME_START_MS - (earlier[-1].ended_ms if earlier else 0)
+    if away_ms < 0 and away_ms + ahead_ms < 0:  # neither fits
+        was_right = any(sample.clock_jump_ms for sample in samples)
+    else:
+        was_right = away_ms >= 0 and not 0 <= away_ms + ahead_ms < away_ms
+    for sample in present if was_right else samples:
+        sample.ended_ms -= ahead_ms
+    samples.sort(key=_ENDED)
+
+
+def _split_present(
+    samples: Sequence[MemberSample], own_ms: int
+) -> tuple[list[MemberSample], list[MemberSample]]:
+    """Those since the member started or its clock was set, which shows ``own_ms``; and the others."""
+    first = bisect_left(samples, own_ms - GAP_MS, key=_ENDED)
+    end = bisect_right(samples, own_ms + GAP_MS, key=_ENDED)
+    for last in reversed(samples[first:end]):  # a clock that went back had this time before
+        began_ms = last.ended_ms - last.uptime_ms
+        parts: tuple[list[MemberSample], list[MemberSample]] = [], []
+        for one in samples:
+            parts[abs(one.ended_ms - one.uptime_ms - began_ms) >= SAME_START_MS].append(one)
+        if parts[0][-1].ended_ms <= own_ms + GAP_MS:
+            return parts
+    return [], list(samples)
 
 
 def _correct_starts(samples: list[MemberSample]) -> None:
