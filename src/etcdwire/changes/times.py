@@ -19,6 +19,7 @@ TIMES_PATH: Final = b"/raftkv.Usage/Times"
 _CONTENT: Final = struct.Struct(">QI")
 _SLOT: Final = struct.Struct(">QII")
 SLOT_BYTES: Final = _SLOT.size
+SECOND_MAX: Final = (1 << 32) - 1
 
 
 @changeable
@@ -37,8 +38,9 @@ class TimesResponse(Message):
 
 
 def pack_moment(moment: Moment) -> bytes:
-    """One slot; no clock is before 1970 there."""
-    content = _CONTENT.pack(moment.revision << 1 | moment.is_late, max(moment.second, 0))
+    """One slot; no clock is before 1970 there, or after 2106."""
+    second = min(max(moment.second, 0), SECOND_MAX)
+    content = _CONTENT.pack(moment.revision << 1 | moment.is_late, second)
     return content + crc32(content).to_bytes(4, "big")
 
 

@@ -277,3 +277,10 @@ def test_no_wrong_clock_decides_while_the_others_come_and_go(seed: int, tmp_path
 
 def test_a_clock_before_1970_notes_its_beginning() -> None:
     assert unpack_moments(pack_moment(Moment(-60, 7)))[0][:2] == (0, 7)
+
+
+def test_a_clock_after_2106_leaves_earlier_times_known(member: Member) -> None:
+    member.live(10, puts=1)
+    member.wall_s += 1 << 32
+    member.live(10, puts=1)
+    assert member.at(5) == 6
