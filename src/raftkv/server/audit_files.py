@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import glob
 import gzip
 import os
 import re
@@ -134,10 +133,9 @@ class AuditFiles:
     def _list(self, since_ms: int) -> list[tuple[int, Path]]:
         """Number and path of each file, the newest first."""
         found = []
-        names = {self._path, Path(os.path.realpath(self._path))}  # it may be a link
-        others = (
-            path for one in names for path in one.parent.glob(f"{glob.escape(one.name)}[.-]*")
-        )
+        others = _list_rotated(self._path)
+        if self._path.is_symlink():
+            others += _list_rotated(Path(os.path.realpath(self._path)))
         for path in (self._path, *others):
             try:
                 status = path.stat()
@@ -153,6 +151,19 @@ class AuditFiles:
         for _, _, number, path in sorted(found, reverse=True):
             files.setdefault(number, path)  # a link is a second name
         return list(files.items())
+
+
+def _list_rotated(path: Path) -> list[Path]:
+    """What is named after a file.
+
+    Raises:
+        OSError: its directory cannot be read, which ``glob`` would take for an empty one.
+    """
+    starts = f"{path.name}.", f"{path.name}-"
+    try:
+        return [one for one in path.parent.iterdir() if one.name.startswith(starts)]
+    except FileNotFoundError:
+        return []
 
 
 def _has_original(path: Path, status: os.stat_result) -> bool:

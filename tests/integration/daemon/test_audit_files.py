@@ -15,6 +15,7 @@ import pytest
 from etcdwire.messages import PutRequest
 from etcdwire.protobuf import encode
 from raftkv.api.audit.lines import NO_SENDER, PUT, AuditedRequest, AuditFilter
+from raftkv.server.audit_files import AuditFiles
 from raftkv.server.audit_log import AuditLog
 from raftkv.server.settings.audit_settings import AuditSettings
 from tests.integration.daemon.test_audit_log import read_lines
@@ -118,3 +119,20 @@ def test_the_file_behind_an_inherited_descriptor_keeps_its_name(tmp_path: Path) 
     assert log.files is None
     assert list(tmp_path.iterdir()) == [file]
     assert [line["key"] for line in read_lines(file)] == ["k"]
+
+
+def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The member may write its file there, and others have rotated it."""
+    (tmp_path / "audit.log.1").write_text('{"time":"2026","method":"Put","key":"k"}\n')
+    monkeypatch.chdir(tmp_path)
+    tmp_path.chmod(0o333)
+    user = os.geteuid()
+    os.seteuid(user or 65534)
+    try:
+        with pytest.raises(PermissionError):
+            AuditFiles("audit.log").search((b"k", b""), 0, 0, 0)
+    finally:
+        os.seteuid(user)
+        tmp_path.chmod(0o700)
