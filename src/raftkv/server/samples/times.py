@@ -113,6 +113,8 @@ class RevisionTimes:
     def ready(self) -> None:
         """This member has all that was there when it asked."""
         self._is_asking = False
+        if self._host.machine.kv.revision < self._last.revision:
+            self._forget()  # the data went back, as from a copy of its files: revisions come again
         now_s, wall_s = self._steady_s(), self._wall_s()
         revision, second = self._host.machine.kv.revision, self._go_on(round(wall_s) - 1)
         is_late = wall_s - (now_s - self._sure_s) < second - OFF_S

@@ -24,13 +24,15 @@ NOON = 1_800_000_000
 class Member:
     """A member with clocks of its own. Each second it is asked what it notes."""
 
-    def __init__(self, file: Path) -> None:
+    def __init__(self, file: Path, revision: int = 1) -> None:
         self.file = file
         self.wall_s, self.steady_s = float(NOON), 100.0
         self.leader_id = 1
         self.is_cut_off = False
         self.reads: list[Any] = []
-        self.machine: Any = SimpleNamespace(kv=SimpleNamespace(revision=1), standby=StandbyState())
+        self.machine: Any = SimpleNamespace(
+            kv=SimpleNamespace(revision=revision), standby=StandbyState()
+        )
         self.start()
 
     def start(self) -> None:
@@ -169,8 +171,7 @@ def test_a_full_file_goes_round(tmp_path: Path) -> None:
     file = tmp_path / "revision-times"
     slots = [pack_moment(Moment(NOON - 2 * SLOTS + n, n)) for n in range(10, SLOTS + 10)]
     file.write_bytes(b"".join(slots[-4:] + slots[:-4]))
-    member = Member(file)
-    member.machine.kv.revision = SLOTS + 9
+    member = Member(file, SLOTS + 9)
     member.live(10)
     member.live(3, puts=1)
     known = member.known
@@ -284,3 +285,11 @@ def test_a_clock_after_2106_leaves_earlier_times_known(member: Member) -> None:
     member.wall_s += 1 << 32
     member.live(10, puts=1)
     assert member.at(5) == 6
+
+
+def test_revisions_that_are_made_again_do_not_keep_their_former_times(member: Member) -> None:
+    member.live(20, puts=1)
+    member.machine.kv.revision = 5
+    member.start()
+    member.live(30, puts=1)
+    assert member.at(25) == 10
