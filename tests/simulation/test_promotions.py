@@ -591,6 +591,35 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     assert primary.machine.standby.phase == Phase.PRIMARY
 
 
+@pytest.mark.parametrize("quorum", ["none", "knows better", "agrees"])
+def test_one_member_s_word_of_a_retirement_promotes_nobody(
+    quorum: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It may have been away since, while its cluster took over again."""
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, False
+    standby, primary, ask = world.standbys[1], world.primary, world.primary.ask
+    url, cluster_id = standby.cluster.client_url, standby.cluster.cluster_id
+    handing_over = StandbyCommand(StandbyOp.HAND_OVER, other=url, source_id=cluster_id)
+    primary.apply(encode_standby(handing_over))
+    primary.apply(encode_standby(StandbyCommand(StandbyOp.RETIRE, primary.machine.standby.number)))
+
+    def catch_up(path: bytes, request: Message, response: type[R]) -> R:
+        if isinstance(request, m.MemberListRequest) and request.linearizable:
+            if quorum == "none":
+                raise Unavailable("no leader")
+            if quorum == "knows better":
+                primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
+        return ask(path, request, response)
+
+    monkeypatch.setattr(primary, "ask", catch_up)
+    standby.look()
+    standby.look()
+    assert (standby.phase == Phase.PRIMARY) == (quorum == "agrees")
+    assert ("no quorum confirms" in standby.progress.problem) == (quorum == "none")
+
+
 @pytest.mark.parametrize("was_etcd", [False, True])
 def test_a_primary_may_change_its_engine(
     clocks: Callable[[World], None], *, was_etcd: bool

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.standby import is_stop_mark
-from kvclient import KvClientError
+from etcdwire.messages import MemberListRequest, MemberListResponse, ResponseHeader
+from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
+from kvclient import KvClientError, Unavailable
 from kvclient.archive.phases import read_status
 from kvclient.archive.sparing import Due, is_lagging
 from raftkv.auth.state import AuthState
@@ -56,6 +56,10 @@ NO_SUCCESSOR: Final = (
     "the primary has retired, and names no successor: follow the cluster that took over; if there is none, "
     "`standby promote --force` lets this one take over"
 )
+UNCONFIRMED: Final = (
+    "a member of the primary says that it has retired for this cluster, but no quorum confirms that: "
+    "start its other members. Only if they are lost, take over with `standby promote --force`"
+)
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
 )
@@ -63,6 +67,7 @@ FOREIGN: Final = (
     "at an address of --follow another cluster answers than the one that was copied, or one that has "
     "lost revisions"
 )
+_MEMBER_LIST: Final = b"/etcdserverpb.Cluster/MemberList"
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -264,6 +269,10 @@ class Lookout(threading.Thread):
             self._end_handing_over(urls)
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
         if is_ours and here.is_following:
+            if not self._is_confirmed(status):
+                self._progress.retirement = UNCONFIRMED
+                self.source.client.next_endpoint()
+                return False
             proposals = Proposals(self._host)
             command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=revision)
             proposals.submit(encode_standby(command))
@@ -272,6 +281,22 @@ class Lookout(threading.Thread):
         retirement = RETIRED.format(status.other) if status.other else NO_SUCCESSOR
         self._progress.retirement = retirement if is_retired and not is_ours else ""
         return False
+
+    def _is_confirmed(self, status: StandbyStatusResponse) -> bool:
+        """Whether a member says the same after a read round. One that was away and has no quorum
+        tells of a retirement that is over, as after a promotion and the way back.
+        """
+        client, request = self.source.client, MemberListRequest(linearizable=True)
+        try:
+            read = client.call(_MEMBER_LIST, request, MemberListResponse).header
+        except Unavailable:
+            return False
+        again = read_status(client)
+        if not (read and again and again.header and again.header.member_id == read.member_id):
+            return False
+        return (again.phase, again.other, again.successor_id) == (
+            status.phase, status.other, status.successor_id,
+        )  # fmt: skip
 
     def _end_handing_over(self, urls: Sequence[str]) -> None:
         """Let a raftkvd take writes again at once, if it waits for a failed switch of ours."""
