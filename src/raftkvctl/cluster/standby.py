@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import time
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -20,6 +21,7 @@ PROMOTE_TIMEOUT_S: Final = 60.0
 ELECTION_S: Final = 10.0
 RETRY_S: Final = 0.2
 NO_READER: Final = "no member that answers reads the primary: this standby may have no quorum, see `endpoint status --cluster`"
+NO_LEADER: Final = "the member that answers knows no leader, so this may be out of date"
 MAY_RETIRE: Final = (
     "the request was sent, so this cluster may have retired or may still retire: `standby status` tells. "
     "At a member whose disk is full the request waits until there is room"
@@ -59,7 +61,11 @@ def _find_reader(options: Options) -> tuple[Options, m.StandbyStatusResponse]:
         answer = client.call(
             m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
         )
-        if answer.is_reader or answer.phase not in ("copying", "following"):
+        if answer.is_reader:
+            return options, answer
+        if answer.phase not in ("copying", "following"):
+            with suppress(KvClientError):  # the user may lack the right to ask
+                answer.error = answer.error or ("" if client.status().leader_id else NO_LEADER)
             return options, answer
         urls = [
             url for member in client.member_list(linearizable=False) for url in member.client_urls

@@ -604,3 +604,19 @@ def test_who_may_read_one_prefix_tells_the_archive_of_a_former_life(
         assert run([*there, "--user=u:u", *words]) == is_former
         with primary.client(**ROOT) as client:
             assert client.get("app/k") == (b"new2" if is_former else b"old1")
+
+
+def test_a_member_without_a_leader_vouches_for_no_part(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Its cluster may have retired since, or have taken over again."""
+    with Cluster("raftkv", tmp_path, 2) as cluster:
+        command = ["--endpoints", cluster.endpoints[0], "standby", "status"]
+        assert run(command) == 0
+        assert "problem" not in capsys.readouterr().out
+        cluster.members[1].kill()
+        wait_for(
+            lambda: run(command) == 0 and "may be out of date" in capsys.readouterr().out,
+            20,
+            "it says so",
+        )
