@@ -80,10 +80,12 @@ class Rebuild:
     unit: UnitName = UnitName("")
     units: frozenset[UnitName] = frozenset()
     """Who was in the model when it was ordered; empty if an earlier charm ordered it."""
+    term: int = 0
+    """The last term in the survivor's log before it continued alone."""
 
-    def name_survivor(self, unit: UnitName) -> "Rebuild":
+    def name_survivor(self, unit: UnitName, term: int) -> "Rebuild":
         """Return the rebuild with its survivor."""
-        return Rebuild(self.rebuild_id, unit, self.units)
+        return Rebuild(self.rebuild_id, unit, self.units, term)
 
 
 class RebuildState(enum.Enum):

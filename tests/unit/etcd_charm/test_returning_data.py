@@ -6,12 +6,25 @@ import json
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, EngineFacts, LogPosition, Rebuild, UnitName
+from etcd_charm.cluster.facts import (
+    DataState,
+    EngineFacts,
+    LogPosition,
+    Rebuild,
+    RebuildState,
+    UnitName,
+)
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
-from etcd_charm.cluster.members.rebuild import find_obstacle, find_outlived
+from etcd_charm.cluster.members.rebuild import (
+    decide_outcome,
+    describe_step,
+    find_obstacle,
+    find_outlived,
+)
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import Level, describe
 from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, StopForRebuild
+from etcd_charm.reconcile.relations.bags import decode_rebuild, encode_rebuild
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
@@ -134,6 +147,44 @@ def test_data_of_a_present_member_starts_although_the_others_do_not_answer(liste
 def test_only_a_quorum_says_that_a_member_has_outlived_a_rebuild(listed, has_quorum, outlived):
     seen = view(*map(member, listed), has_quorum=has_quorum)
     assert find_outlived(facts(1, view=seen, rebuilt=Rebuild("r1"))) == outlived
+
+
+def show_log(end: LogPosition, **engine):
+    """Return what a unit shows in the third rebuild. The second went on from a log of term 2."""
+    stopped = EngineFacts(
+        data=DataState.OURS,
+        rebuild_id="r3",
+        rebuild_state=RebuildState.STOPPED,
+        position=end,
+        **engine,
+    )
+    rebuilt = decode_rebuild({"rebuild": encode_rebuild(Rebuild("r2", term=2))})
+    return facts(1, is_leader=True, engine=stopped, rebuild=Rebuild("r3"), rebuilt=rebuilt)
+
+
+@pytest.mark.parametrize(
+    "left", [{"is_homeless": True, "outlived": "r1"}, {"stopped_for": ("r2", "r3")}]
+)
+@pytest.mark.parametrize("present", [{}, {"is_homeless": True, "outlived": "r2"}])
+@pytest.mark.parametrize(("term", "survivor"), [(1_000_003, "etcd/0"), (2, "etcd/1")])
+def test_a_log_that_a_rebuild_gave_up_loses_the_next_whatever_its_term(
+    left, present, term, survivor
+):
+    """It survived the first rebuild. It only beats a learner that has not reached the second."""
+    known = show_log(LogPosition(term, 20), **present)
+    step = describe_step(show_log(LogPosition(1_000_009, 90), **left))
+    peers = (dataclasses.replace(known.peers[0], rebuild_step=step),)
+    order = decide_outcome(dataclasses.replace(known, peers=peers)).rebuild
+    assert (order.unit, order.term) == (survivor, term if survivor == "etcd/0" else 1_000_009)
+
+
+def test_the_note_of_a_rebuild_moves_with_the_data(paths, tmp_path, machine):
+    data, storage = DataDirectory(paths, MemoryFile(paths.memory)), tmp_path / "storage"
+    storage.mkdir()
+    (data.create("token", None) / "log").write_text("entries")
+    data.note_outlived(None, "r1")
+    data.move(storage)
+    assert (storage / "outlived-rebuild").read_text() == "r1\n"
 
 
 def test_a_member_notes_the_last_rebuild(bench):

@@ -17,7 +17,8 @@ notes on its storage which rebuild it has outlived, and data without that note s
 Where nothing was rebuilt, Raft allows no second majority, and the data starts: its vote may be needed.
 
 Only logs that this cluster can continue from count. A unit that was paused during a restore still
-has the former cluster's, whose terms say nothing here.
+has the former cluster's, whose terms say nothing here. Nor do those of a log that the last rebuild has
+given up: an earlier rebuild may have raised them just as far.
 """
 
 from etcd_charm.cluster.facts import (
@@ -41,6 +42,8 @@ from etcd_charm.cluster.steps import (
 SOON_S = 1
 LEAVER_S = 5
 WITHOUT_LOG = (DataState.NEW, DataState.FOREIGN, DataState.DIVERGED)
+LEFT_BEHIND = "left-behind"
+"""Shown in the place of `stopped` for a log that the last rebuild has given up."""
 GIVEN_UP = (
     "waiting for the cluster to answer with a quorum: this storage is from before a rebuild; if the "
     "quorum is lost, run rebuild-cluster again"
@@ -69,16 +72,23 @@ def decide_rebuild(facts: Facts) -> Plan | None:
 def describe_hold(facts: Facts) -> str:
     """Return why a stopped member must not start on its data; empty if it may."""
     done = facts.rebuilt
-    if done is None or facts.member is not None:
+    if done is None or facts.member is not None or not _is_left_behind(facts):
         return ""
-    if facts.engine.is_homeless and facts.engine.outlived != done.rebuild_id:
-        return GIVEN_UP
     if done.rebuild_id not in facts.engine.stopped_for:
-        return ""
+        return GIVEN_UP
     return (
         f"waiting for an answer of {done.unit}, which continued alone; if it is lost, remove it by "
         "force and run rebuild-cluster again"
     )
+
+
+def _is_left_behind(facts: Facts) -> bool:
+    """Whether the last rebuild went on without this unit's data."""
+    done, engine = facts.rebuilt, facts.engine
+    if done is None:
+        return False
+    is_from_before = engine.is_homeless and engine.outlived != done.rebuild_id
+    return is_from_before or done.rebuild_id in engine.stopped_for
 
 
 def find_outlived(facts: Facts) -> str:
@@ -105,6 +115,8 @@ def describe_step(facts: Facts) -> str:
         return ""
     position = LogPosition() if facts.engine.data in WITHOUT_LOG else facts.engine.position
     state = facts.engine.rebuild_state.value
+    if facts.engine.rebuild_state is RebuildState.STOPPED and _is_left_behind(facts):
+        state = LEFT_BEHIND
     return f"{order.rebuild_id} {state} {position.term} {position.index}"
 
 
@@ -133,6 +145,19 @@ def list_missing(facts: Facts, order: Rebuild) -> frozenset[UnitName]:
     return awaited - set(list_shown(facts, order))
 
 
+def _list_logs(
+    facts: Facts, shown: dict[UnitName, tuple[str, LogPosition]]
+) -> dict[UnitName, LogPosition]:
+    """Return the logs to choose from: those that go on from the last rebuild, or else all.
+
+    The log of a learner that has not caught up with that rebuild is not one of those.
+    """
+    logs = {unit: end for unit, (_, end) in shown.items() if end != LogPosition()}
+    before = facts.rebuilt.term if facts.rebuilt else 0
+    present = {unit: end for unit, end in logs.items() if shown[unit][0] != LEFT_BEHIND}
+    return present if any(end.term > before for end in present.values()) else logs
+
+
 def decide_outcome(facts: Facts) -> AppWrites:
     """Return how the Juju leader goes on with a rebuild."""
     order = facts.rebuild
@@ -142,14 +167,14 @@ def decide_outcome(facts: Facts) -> AppWrites:
     if not order.unit:
         if list_missing(facts, order):
             return AppWrites()
-        with_log = {unit: step[1] for unit, step in shown.items() if step[1] != LogPosition()}
+        with_log = _list_logs(facts, shown)
         if not with_log:
             return AppWrites(rebuild="")
         if facts.settings.engine == "etcd" and any(one.term == 1 for one in with_log.values()):
             # An earlier charm showed this in the place of every term of etcd.
             with_log = {unit: LogPosition(1, one.index) for unit, one in with_log.items()}
         best = max(with_log, key=lambda unit: (with_log[unit], -number_of(unit)))
-        return AppWrites(rebuild=order.name_survivor(best))
+        return AppWrites(rebuild=order.name_survivor(best, with_log[best].term))
     if order.unit not in facts.units_known:
         return AppWrites(rebuild="")
     state = shown[order.unit][0] if order.unit in shown else ""

@@ -160,13 +160,14 @@ def decode_rebuild(bag: Mapping[str, str], key: str = REBUILD) -> Rebuild | None
     if not fields:
         return None
     units = frozenset(UnitName(unit) for unit in fields.get("units", "").split())
-    return Rebuild(fields["id"], UnitName(fields["unit"]), units)
+    return Rebuild(fields["id"], UnitName(fields["unit"]), units, int(fields.get("term", "0")))
 
 
 def encode_rebuild(rebuild: Rebuild) -> str:
     """Return a rebuild as the databag holds it."""
     units = " ".join(sorted(rebuild.units))
-    return json.dumps({"id": rebuild.rebuild_id, "unit": rebuild.unit, "units": units})
+    fields = {"id": rebuild.rebuild_id, "unit": rebuild.unit, "units": units}
+    return json.dumps({**fields, "term": str(rebuild.term)})
 
 
 def decode_rotation(bag: Mapping[str, str]) -> Rotation | None:

@@ -149,6 +149,8 @@ class DataDirectory:
             (target / DATA).rmdir()  # empty: `check_target` saw to that
         self._memory.change(moving_to=str(target))
         self.mark(target, (home / MARK_FILE).read_text().strip())
+        if (home / OUTLIVED_FILE).is_file():
+            host.write_file(target / OUTLIVED_FILE, (home / OUTLIVED_FILE).read_text(), mode=0o644)
         fresh.replace(target / DATA)
         # The memory is on another disk: it must not know of a place that this one forgets.
         host.run_program(["sync", "-f", str(target)])
