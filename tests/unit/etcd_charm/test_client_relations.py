@@ -16,6 +16,7 @@ from etcd_charm.cluster.facts import DataState, UserSpec
 from etcd_charm.cluster.interfaces.client_grants import ClientRequest, decide_grants
 from etcd_charm.cluster.interfaces.client_messages import Asked, NotUnderstood, decode_requests
 from etcd_charm.cluster.settings import Settings
+from etcd_charm.reconcile.relations import credentials
 from etcd_charm.reconcile.relations.credentials import now
 from etcd_charm.workload.certificates import UnfitCertificate, make_authority, read_client
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
@@ -183,7 +184,7 @@ def test_a_follower_lets_in_what_the_leader_has_recorded(bench):
     assert peer_bag(state)["client-trust"]
 
 
-def test_a_relation_that_goes_takes_everything_along(bench):
+def test_a_relation_that_goes_takes_its_user_along(bench):
     b = bench()
     app, other = Requirer(0), Requirer(1, "other", "/other/")
     before = b.found()
@@ -198,8 +199,25 @@ def test_a_relation_that_goes_takes_everything_along(bench):
     assert {access.gone for access in b.engine.access} == {(), ("app",)}
     assert [user.name for user in b.engine.access[-1].users] == ["other"]
     assert "clients-gone" not in app_bag(state)
-    assert len(state.secrets) == len(before.secrets) + 4
     assert other.read(state)["username"] == "other"
+
+
+def test_the_secrets_of_an_answer_outlast_the_hooks_of_the_other_side(bench, monkeypatch):
+    """Its relation-departed may come later, and its library fails on a secret that is gone."""
+    b = bench()
+    app = Requirer(1)
+    state = relate(b, b.found(), app)
+    count = len(state.secrets)
+    state = b.run(b.context.on.relation_broken(state.get_relation(app.relation.id)), state)
+    state = change(state, relations={r for r in state.relations if r.id != app.relation.id})
+    for _ in range(HOOKS):
+        state = b.run(b.context.on.update_status(), state)
+    assert len(state.secrets) == count
+    later = now() + dt.timedelta(days=31)
+    monkeypatch.setattr(credentials, "now", lambda: later)
+    state = b.run(b.context.on.update_status(), state)
+    assert len(state.secrets) == count - 2
+    assert not {"client-secrets", "client-secrets-kept"} & set(app_bag(state))
 
 
 @pytest.mark.parametrize("version", [0, 1])

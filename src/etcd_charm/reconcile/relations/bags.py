@@ -59,6 +59,8 @@ CLIENTS_GONE: Final = "clients-gone"
 """Their users that are still to be deleted: a list of names as JSON."""
 CLIENT_SECRETS: Final = "client-secrets"
 """Our secrets for them: identifiers by relation, request and what they hold."""
+CLIENT_SECRETS_KEPT: Final = "client-secrets-kept"
+"""Relations that are gone, and until when their secrets stay: JSON."""
 
 ADDRESS: Final = "db-ingress-address"
 APPLICATIONS: Final = "applications-address"

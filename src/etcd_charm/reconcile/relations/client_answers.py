@@ -79,21 +79,21 @@ class ClientAnswers:
         view = facts.view
         if relation is None or view is None or not juju.is_leader or not is_publishable(view):
             return None
+        bag = relation.data[self._charm.app]
+        clients = list_relations(self._charm.model, ENDPOINT)
+        live = {str(client.id) for client in clients}
+        credentials.forget_client_secrets(self._charm.model, bag, live)
         if not (juju.client_requests or juju.grants or juju.clients_gone):
             return None
-        bag = relation.data[self._charm.app]
         try:
             taken = self._list_taken(juju, view)
         except Retry as obstacle:
             return Waiting(str(obstacle), WokenBy.TIMER, NEXT_S)
         verdicts = decide_grants(juju.client_requests, juju.grants, taken, juju.settings)
         is_behind = _record(bag, juju, facts, verdicts)
-        clients = list_relations(self._charm.model, ENDPOINT)
         for client in clients:
             own = [verdict for verdict in verdicts if verdict.request.relation_id == client.id]
             is_behind |= self._answer(bag, client, own, juju, facts)
-        live = {str(client.id) for client in clients}
-        credentials.forget_client_secrets(self._charm.model, bag, live)
         if is_behind:
             return Waiting("letting in applications", WokenBy.TIMER, NEXT_S)
         if any(v.refusal is not None and v.refusal.code == UNREADABLE for v in verdicts):

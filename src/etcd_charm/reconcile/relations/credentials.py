@@ -42,6 +42,8 @@ NEXT_CHAIN = "next-chain"
 
 REVOKING_S = 120
 """Longer than another unit's databag takes on a busy machine."""
+CLIENT_SECRETS_KEPT_S = 30 * 24 * 3600
+"""Longer than the machine of a related unit is switched off."""
 
 Bag = ops.RelationDataContent
 
@@ -254,15 +256,27 @@ def offer_seal(charm: ops.CharmBase, bag: Bag, relation: ops.Relation) -> str:
 
 
 def forget_client_secrets(model: ops.Model, bag: Bag, live: Collection[str]) -> None:
-    """Remove the secrets of relations that are not there any more. Leader only."""
+    """Remove the secrets of relations that have long been gone. Leader only.
+
+    The other side may run its last hooks later, and nothing tells when. The published library fails on
+    an answer whose secret is gone, and the unit then never leaves the relation. They let nobody in.
+    """
     known = bags.decode_object(bag, bags.CLIENT_SECRETS)
-    gone = [place for place in known if place.partition("/")[0] not in live]
-    for place in gone:
+    recorded = bags.decode_object(bag, bags.CLIENT_SECRETS_KEPT)
+    present = int(now().timestamp())
+    kept = {}
+    for place in sorted(known):
+        relation_id = place.partition("/")[0]
+        if relation_id in live:
+            continue
+        until = recorded.get(relation_id, str(present + CLIENT_SECRETS_KEPT_S))
+        if int(until) > present:
+            kept[relation_id] = until
+            continue
         with contextlib.suppress(ops.SecretNotFoundError):
             model.get_secret(id=known.pop(place)).remove_all_revisions()
-    if gone:
-        text = json.dumps(known, sort_keys=True) if known else ""
-        bags.write(bag, {bags.CLIENT_SECRETS: text})
+    for key, content in ((bags.CLIENT_SECRETS, known), (bags.CLIENT_SECRETS_KEPT, kept)):
+        bags.write(bag, {key: json.dumps(content, sort_keys=True) if content else ""})
 
 
 def remove_revision(secret: ops.Secret, revision: int) -> None:
