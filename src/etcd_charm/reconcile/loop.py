@@ -401,6 +401,8 @@ class Reconciler:
             self._workload.save_options(publisher.keep_options(juju))
         publisher.write_unit(juju, facts, plan, shown, nonce)
         publisher.request_certificate(juju, prepared)
+        if facts.is_dying:
+            return None  # its relations are broken for this unit only: the applications stay
         has_news = publisher.write_consumers(juju, facts)
         publisher.forget_consumers()
         publisher.close_ports(facts)

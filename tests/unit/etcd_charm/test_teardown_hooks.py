@@ -11,6 +11,7 @@ from etcd_charm.cluster.facts import DataState, Disk, RestoreState
 from etcd_charm.cluster.members.leaving import LEAVE_TRIES, SUCCESSOR_TRIES
 from etcd_charm.workload.engines.interface import RestoreOptions
 from tests.unit.etcd_charm.conftest import app_bag
+from tests.unit.etcd_charm.test_client_relations import Requirer, relate
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 
 
@@ -92,6 +93,21 @@ def test_a_leaver_finishes_its_restore_between_two_tries_of_the_hook(bench):
     state = b.run(b.context.on.update_status(), state)
     assert json.loads(app_bag(state)["claim"])["token"] == "new"
     assert "restore" not in app_bag(state)
+
+
+def test_a_leaver_that_restores_takes_no_application_for_gone(bench):
+    """Juju breaks all relations for a unit that leaves, while they go on for the others."""
+    b = bench(units={"etcd/0": "active", "etcd/1": "active"})
+    state, consumer = b.found(), testing.Relation("db", remote_app_name="kubernetes")
+    state = relate(b, change(state, relations={*state.relations, consumer}), Requirer(0))
+    relation, before = state.get_relations("cluster")[0], app_bag(state)
+    order = {"id": "r1", "unit": "etcd/0", "token": "new"}
+    bag = {**before, "restore": json.dumps(order)}
+    state = change(state, relations={dataclasses.replace(relation, local_app_data=bag)})
+    b.goal_state.units["etcd/0"] = "dying"
+    after = app_bag(b.run(b.context.on.update_status(), state))
+    assert "revoked" not in after
+    assert (after["consumers"], after["clients"]) == (before["consumers"], before["clients"])
 
 
 def test_a_leaver_that_never_founded_gives_its_right_to_found_back(bench):
