@@ -132,6 +132,18 @@ def test_data_that_a_rebuild_has_given_up_never_starts_by_itself(listed, outlive
     assert isinstance(decide(answered).steps[0], SetDataAside)
 
 
+@pytest.mark.parametrize("takes_part", [True, False])
+def test_a_member_that_has_not_told_its_new_name_keeps_its_data(takes_part):
+    """On its former machine it is reached at once, and a quorum may answer before the name is in."""
+    known = with_returned_storage((), rebuilt="", outlived="")
+    former = member(5, is_cut_off=not takes_part)
+    engine = EngineFacts(data=DataState.OURS, is_running=True, client_url=former.client_urls[0])
+    plan = decide(
+        dataclasses.replace(known, engine=engine, view=view(member(1), member(2), former))
+    )
+    assert [type(step) for step in plan.steps] == ([] if takes_part else [SetDataAside])
+
+
 @pytest.mark.parametrize("listed", [(), (1, 5)])
 @pytest.mark.parametrize("rebuilt", ["", "r2"])
 def test_data_of_a_present_member_starts_although_the_others_do_not_answer(listed, rebuilt):

@@ -203,6 +203,9 @@ def decide_membership(facts: Facts) -> Plan:
         reason = facts.engine.start_progress or "waiting for the cluster to answer with a quorum"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if member is None:
+        if any(one.takes_part and facts.serving_url in one.client_urls for one in view.members):
+            reason = "its member is still listed under a former unit's name"
+            return Plan(waiting=Waiting(reason, WokenBy.TIMER, PROMOTE_SOON_S))
         return _decide_removed()
     return _decide_own_change(facts, member) or _decide_for_others(facts, view)
 
