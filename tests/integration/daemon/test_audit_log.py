@@ -388,9 +388,10 @@ def test_a_wrong_clock_neither_hides_a_change_nor_moves_it(
         pytest.skip("it needs faketime")
     with Cluster("raftkv", tmp_path, 2) as cluster:
         cluster.kill()
-        for member, offset_s in zip(cluster.members, (3600, -3600), strict=True):
+        clocks = [WrongClock(member, library) for member in cluster.members]
+        for member, clock, offset_s in zip(cluster.members, clocks, (3600, -3540), strict=True):
             member.arguments.append(f"--audit-log={tmp_path / member.name}.audit")
-            WrongClock(member, library).set(offset_s)
+            clock.set(offset_s)
         cluster.start_members()
         cluster.wait_published()
         for member in cluster.members:
@@ -398,11 +399,13 @@ def test_a_wrong_clock_neither_hides_a_change_nor_moves_it(
                 client.put("k", "")
             file = tmp_path / f"{member.name}.audit"
             wait_for(partial(read_lines, file), 20, "it has logged")
+        # A clock is measured only as exactly as a call is quick: the lines seem a minute apart.
+        clocks[1].set(-3600)
         for flag, names in (("--since=10m", ["m0", "m1"]), ("--limit=1", ["m1"])):
             assert run(["--endpoints", cluster.endpoints[0], "audit", "k", "-wjson", flag]) == 0
             told = capsys.readouterr()
             assert [line["member"] for line in json.loads(told.out)] == names
-            assert "The clock of m1 is 3600 s behind" in told.err
+            assert re.search(r"The clock of m1 is (35\d\d|3600) s behind", told.err)
 
 
 def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
