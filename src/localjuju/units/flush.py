@@ -1,8 +1,8 @@
 """Applying what a successful run has asked for: its secrets first, then all the rest or nothing.
 
 A refusal fails the run although its process ended well (lost leadership, a port that overlaps
-another unit's, a label that is taken). Secrets that were written before it stay, as on Juju 3.6:
-the hook that is run again meets them.
+another unit's, a label that is taken, a grant by a relation that is being removed). Secrets that were
+written before it stay, as on Juju 3.6: the hook that is run again meets them.
 """
 
 from dataclasses import replace
@@ -14,7 +14,10 @@ from localjuju.records.entities import Records, Unit
 from localjuju.records.network.addresses import only
 from localjuju.records.network.ports import conflict, merged, parse_range
 from localjuju.records.network.spaces import ingress_address
+from localjuju.resolver.state import ALIVE
+from localjuju.text.formats import go_quote
 from localjuju.units.hook_context import HookContext
+from localjuju.units.hook_tools.secret import scope_tag
 
 NOT_LEADER = "this unit is not the leader"
 CHARM_STATE_BYTES_MAX = 2 << 20
@@ -52,6 +55,7 @@ def flush_secrets(context: HookContext) -> None:
     if not context.pending.secrets:
         return
     with context.book.change() as records:
+        refusal = _find_dying_scope(context)
         context.denied_leader = False
         leads = context.is_leader()
         ordered = sorted(context.pending.secrets.values(), key=lambda change: not change.delete)
@@ -61,8 +65,25 @@ def flush_secrets(context: HookContext) -> None:
                 raise JujuError(f'secret "{change.id}" not found')
             if not secrets.is_manager(secret, context.unit, leads=leads):
                 raise JujuError(f'"{context.unit_name}" is not allowed to manage this secret')
-            secrets.apply(records, change, context.book.now())
+            allowed = replace(change, grants={}, revokes=[]) if refusal else change
+            secrets.apply(records, allowed, context.book.now())
     context.pending.secrets = {}
+    if refusal:
+        raise JujuError(refusal)
+
+
+def _find_dying_scope(context: HookContext) -> str:
+    """Return Juju 3.6's refusal of a grant by a relation that is being removed; empty for none."""
+    for change in context.pending.secrets.values():
+        for number in change.grants.values():
+            relation = context.records.relations.get(str(number))
+            if relation is not None and relation.life != ALIVE:
+                scope = go_quote(scope_tag(context.records, number))
+                return (
+                    "granting secrets access: cannot grant access to secret in scope of "
+                    f"{scope} which is not alive"
+                )
+    return ""
 
 
 def _acknowledge(unit: Unit, number: int, version: int) -> None:
