@@ -117,8 +117,8 @@ class EtcdCharm(ops.CharmBase):
         self.framework.observe(self.on.stop, self._on_leaving)
         self.framework.observe(self.on.remove, self._on_remove)
 
-    def _on_change(self, _event: ops.EventBase) -> None:
-        self._reconciler.run()
+    def _on_change(self, event: ops.EventBase) -> None:
+        self._reconciler.run(is_wake=isinstance(event, ClusterWakeEvent))
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
         if self.unit.is_leader():

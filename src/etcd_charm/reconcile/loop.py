@@ -94,11 +94,12 @@ class Reconciler:
         """Return the other unit whose etcd this machine has: this one then touches nothing."""
         return self._workload.find_neighbour(self.unit)
 
-    def run(self) -> str:
+    def run(self, *, is_wake: bool = False) -> str:
         """Reconcile; return what kept this unit from it, if anything did.
 
         Failures that the charm knows become a status, all others a hook error.
         """
+        self._clients.is_wake = is_wake
         obstacle = self._try_reconciling()
         if obstacle is None:
             return ""
@@ -108,6 +109,8 @@ class Reconciler:
     def _try_reconciling(self) -> status.Report | None:
         try:
             self._report = self._reconcile()
+            if self._clients.needs_wake:
+                self.wake("granting secrets")
         except Retry as obstacle:
             self._workload.schedule_wake(self._charm.unit.name, RETRY_S, str(obstacle))
             return status.Report(status.Level.WAITING, str(obstacle))

@@ -82,6 +82,12 @@ class Bench:
         """Run one hook."""
         return self.context.run(event, self.complete(state))
 
+    def wake(self, state: testing.State) -> testing.State:
+        """Run the hook of this unit's timer."""
+        with self.context(self.context.on.collect_unit_status(), self.complete(state)) as frame:
+            frame.charm.on.cluster_wake.emit()
+            return frame.run()
+
     def complete(self, state: testing.State) -> testing.State:
         """Return the state with a placeholder for each resource that is not attached."""
         given = {resource.name for resource in state.resources}

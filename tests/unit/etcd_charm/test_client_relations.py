@@ -117,7 +117,7 @@ def relate(b, state: testing.State, *requirers: Requirer, hooks: int = HOOKS) ->
     state = change(state, relations=relations, secrets=secrets)
     state = b.run(b.context.on.relation_changed(requirers[0].relation, remote_unit=0), state)
     for _ in range(hooks - 1):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     return state
 
 
@@ -151,9 +151,34 @@ def test_nobody_is_told_before_its_certificate_is_let_in(bench):
     assert json.loads(app_bag(state)["clients"])[0]["user"] == "app"
     assert b.engine.prepared[-1].client_certificates == ()
     assert b.engine.wakes[-1][0] == 1
-    state = b.run(b.context.on.update_status(), state)
+    state = b.wake(state)
     assert b.engine.prepared[-1].client_certificates
     assert app.read(state) == {}
+
+
+@pytest.mark.parametrize("is_far", [False, True])
+def test_no_hook_that_juju_would_repeat_grants_a_secret(bench, is_far):
+    """Juju 3.6 fails it if the relation is being removed, each time, and relation-broken never comes."""
+    b = bench()
+    app = Requirer(0)
+    if is_far:
+        model = "11111111-2222-4333-8444-555555555555"
+        app.relation = dataclasses.replace(
+            app.relation, remote_app_data={"prefix": "/app/"}, remote_model_uuid=model
+        )
+    state = relate(b, b.found(), app, hooks=1)
+    count = len(state.secrets)
+    for _ in range(HOOKS):
+        b.engine.wakes.clear()
+        state = b.run(b.context.on.config_changed(), state)
+    assert not any(secret.remote_grants for secret in state.secrets if secret.owner)
+    assert b.engine.wakes[-1][0] == 1
+    state = b.wake(state)
+    assert len(state.secrets) == count + (1 if is_far else 2)
+    answer = state.get_relation(app.relation.id).local_app_data
+    b.engine.wakes.clear()
+    state = b.run(b.context.on.config_changed(), state)
+    assert (state.get_relation(app.relation.id).local_app_data, b.engine.wakes) == (answer, [])
 
 
 def test_other_members_have_to_let_it_in_first(bench):
@@ -164,13 +189,13 @@ def test_other_members_have_to_let_it_in_first(bench):
     shown = {"member-id": f"{member:x}", "client-url": "https://10.0.0.1:2379"}
     app = Requirer(0)
     state = relate(b, change(state, relations=with_peers(state, {1: shown})), app)
-    state = b.run(b.context.on.update_status(), state)
+    state = b.wake(state)
     assert app.read(state) == {}
     trusted = peer_bag(state)["client-trust"]
     assert trusted
     shown["client-trust"] = trusted
     state = change(state, relations=with_peers(state, {1: shown}))
-    state = b.run(b.context.on.update_status(), state)
+    state = b.wake(state)
     assert app.read(state)["username"] == "app"
 
 
@@ -179,7 +204,7 @@ def test_a_follower_lets_in_what_the_leader_has_recorded(bench):
     app = Requirer(0)
     state = relate(b, b.found(), app)
     b.engine.prepared.clear()
-    state = b.run(b.context.on.update_status(), change(state, leader=False))
+    state = b.wake(change(state, leader=False))
     assert b.engine.prepared[-1].client_certificates
     assert peer_bag(state)["client-trust"]
 
@@ -194,7 +219,7 @@ def test_a_relation_that_goes_takes_its_user_along(bench):
     relations = {r for r in state.relations if r.id != app.relation.id}
     state = change(state, relations=relations)
     for _ in range(HOOKS):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     assert b.engine.prepared[-1].client_certificates == (other.secret.latest_content["mtls-cert"],)
     assert {access.gone for access in b.engine.access} == {(), ("app",)}
     assert [user.name for user in b.engine.access[-1].users] == ["other"]
@@ -211,11 +236,11 @@ def test_the_secrets_of_an_answer_outlast_the_hooks_of_the_other_side(bench, mon
     state = b.run(b.context.on.relation_broken(state.get_relation(app.relation.id)), state)
     state = change(state, relations={r for r in state.relations if r.id != app.relation.id})
     for _ in range(HOOKS):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     assert len(state.secrets) == count
     later = now() + dt.timedelta(days=31)
     monkeypatch.setattr(credentials, "now", lambda: later)
-    state = b.run(b.context.on.update_status(), state)
+    state = b.wake(state)
     assert len(state.secrets) == count - 2
     assert not {"client-secrets", "client-secrets-kept"} & set(app_bag(state))
 
@@ -232,7 +257,7 @@ def test_a_renewed_certificate_takes_the_place_of_the_former(bench, version):
     )
     secrets = {secret, *(s for s in state.secrets if s.id != secret.id)}
     state = b.run(b.context.on.secret_changed(secret), change(state, secrets=secrets))
-    state = b.run(b.context.on.update_status(), state)
+    state = b.wake(state)
     assert b.engine.prepared[-1].client_certificates == (renewed,)
     assert app.read(state) == told
 
@@ -290,7 +315,7 @@ def test_another_name_is_another_user_who_has_to_be_let_in_first(bench, version)
     state = b.run(b.context.on.secret_changed(secret), change(state, secrets=secrets))
     assert app.read(state) == {}
     for _ in range(HOOKS):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     assert app.read(state)["username"] == "new"
     assert {user.name for user in b.engine.access[-1].users} == {"new"}
 
@@ -351,7 +376,7 @@ def test_a_secret_that_was_not_granted_is_asked_for_again(bench):
     assert b.engine.wakes[-1] == (60, "waiting for a secret to be granted")
     state = change(state, secrets={*state.secrets, granted})
     for _ in range(HOOKS):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     assert app.read(state)["username"] == "app"
     assert app.read_refusal(state) == ""
 
@@ -362,8 +387,8 @@ def test_a_secret_that_cannot_be_read_for_a_while_shuts_nobody_out(bench):
     state = relate(b, b.found(), app)
     told = app.read(state)
     secrets = {secret for secret in state.secrets if secret.id != app.secret.id}
-    state = b.run(b.context.on.update_status(), change(state, secrets=secrets))
-    state = b.run(b.context.on.update_status(), state)
+    state = b.wake(change(state, secrets=secrets))
+    state = b.wake(state)
     assert b.engine.prepared[-1].client_certificates
     assert app.read(state) == told
 
@@ -469,7 +494,7 @@ def test_users_count_until_no_unit_lets_anybody_in_for_them(bench):
     assert app_bag(state)["access"].startswith("on ")
     state = change(state, relations=with_peers(state, {1: {}}))
     for _ in range(2):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     assert app_bag(state)["access"] == "off"
 
 
@@ -484,7 +509,7 @@ def test_a_leader_without_a_member_lets_an_application_in(bench, config, is_paus
     if is_paused:
         run_action(b, "pause", state)
     else:
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
         b.engine.stop()
         b.engine.data = DataState.UNMOUNTED
     app = Requirer(0)
@@ -518,7 +543,7 @@ def test_applications_are_told_the_addresses_of_their_own_space(bench):
     relations, secrets = {*state.relations, app.relation}, {*state.secrets, app.secret}
     for _ in range(HOOKS):
         state = change(state, relations=relations, secrets=secrets, networks=networks)
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
         relations, secrets = state.relations, state.secrets
     assert app.read(state)["uris"] == "https://10.9.0.1:2379"
     assert "10.9.0.1" in b.engine.prepared[-1].addresses.served
@@ -539,5 +564,5 @@ def test_an_application_in_another_model_seals_its_certificate(bench):
     relations = {told, *(r for r in state.relations if r.id != told.id)}
     state = change(state, relations=relations)
     for _ in range(HOOKS):
-        state = b.run(b.context.on.update_status(), state)
+        state = b.wake(state)
     assert app.read(state)["username"] == "app"

@@ -7,6 +7,10 @@ A grant takes some hooks, each of which starts from what the one before has comm
 3. the application gets its answer, once every serving unit has done that.
 
 What is refused is said in the relation's databag, where both sides read it.
+
+Only a wake grants a secret. Juju 3.6 fails a hook that grants one by a relation that is being removed,
+and no hook can tell that it is. Juju would repeat that hook for ever, before relation-broken. A wake
+that fails is not repeated, and leaves no unit in error.
 """
 
 from collections.abc import Iterable
@@ -62,6 +66,9 @@ class ClientAnswers:
     def __init__(self, charm: ops.CharmBase, workload: Workload) -> None:
         self._charm = charm
         self._workload = workload
+        self.is_wake = False
+        self.needs_wake = False
+        """Whether an answer waits for nothing else."""
 
     def list_refusals(self) -> tuple[ClientRefusal, ...]:
         """Return what applications are refused, as their databags say."""
@@ -148,12 +155,24 @@ class ClientAnswers:
                 if untrusting:
                     is_behind |= facts.unit in untrusting
                     continue
-            answers.append(self._tell(bag, relation, request, juju, facts))
+            if self._may_tell(bag, f"{relation.id}/{request.asked.request_id}/user"):
+                answers.append(self._tell(bag, relation, request, juju, facts))
         content = encode_answers(answers, refusals, relation.data[self._charm.app])
-        if any(refusal.code == INCOMPLETE for refusal in refusals) and self._is_far(relation):
+        is_incomplete = any(refusal.code == INCOMPLETE for refusal in refusals)
+        if (
+            is_incomplete
+            and self._is_far(relation)
+            and self._may_tell(bag, f"{relation.id}//seal")
+        ):
             content[KEY] = credentials.offer_seal(self._charm, bag, relation)
         bags.write(relation.data[self._charm.app], content)
         return is_behind
+
+    def _may_tell(self, bag: ops.RelationDataContent, place: str) -> bool:
+        """Whether a secret is granted already, or this hook may grant it; else ask for a wake."""
+        is_allowed = self.is_wake or place in bags.decode_object(bag, bags.CLIENT_SECRETS)
+        self.needs_wake |= not is_allowed
+        return is_allowed
 
     def _is_far(self, relation: ops.Relation) -> bool:
         """Whether the other side is in another model, where its secrets stay."""
