@@ -15,7 +15,6 @@ from etcd_charm.cluster.facts import (
     Disk,
     Facts,
     MemberView,
-    RebuildState,
     StandbyView,
     UnitName,
     name_member,
@@ -25,6 +24,7 @@ from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
+from etcd_charm.cluster.members.rebuild import has_failed
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.steps import Plan
 from etcdwire.data_classes import frozen
@@ -119,7 +119,7 @@ def describe(facts: Facts, plan: Plan) -> Report:
         return Report(Level.BLOCKED, VOTERS_LOST)
     if view is not None and facts.engine.is_running and not view.has_quorum:
         report = _describe_health(facts, view)  # also on the data of a unit that is gone
-        if facts.engine.rebuild_state is RebuildState.FAILED and report.level is Level.BLOCKED:
+        if has_failed(facts) and report.level is Level.BLOCKED:
             return Report(Level.BLOCKED, f"{report.message}, {REBUILD_FAILED}")
         own = facts.start_problem if facts.member else ""
         return Report(report.level, f"{report.message}; {own}") if own else report

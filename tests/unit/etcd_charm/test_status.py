@@ -7,7 +7,15 @@ import tempfile
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, Disk, EngineFacts, RebuildState, Rotated, Rotation
+from etcd_charm.cluster.facts import (
+    DataState,
+    Disk,
+    EngineFacts,
+    Rebuild,
+    RebuildState,
+    Rotated,
+    Rotation,
+)
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import Level, describe, describe_app, list_notes
 from etcd_charm.workload import moves
@@ -310,13 +318,25 @@ def test_a_wrong_option_is_looked_at_again_without_a_hook_of_juju(bench):
     assert isinstance(after.unit_status, testing.ActiveStatus)
 
 
-def test_a_rebuild_that_failed_names_what_is_left():
-    engine = EngineFacts(is_running=True, data=DataState.OURS, rebuild_state=RebuildState.FAILED)
+@pytest.mark.parametrize(
+    ("rebuilt", "outlived", "end"),
+    [(Rebuild("r1"), "", "run restore"), (Rebuild("r1"), "r1", "quorum"), (None, "", "quorum")],
+)
+def test_a_rebuild_that_failed_names_what_is_left_until_there_was_a_quorum(rebuilt, outlived, end):
+    """At a later loss of the quorum, that restore would give up all writes since the snapshot."""
+    engine = EngineFacts(
+        is_running=True,
+        data=DataState.OURS,
+        rebuild_id="r1",
+        rebuild_state=RebuildState.FAILED,
+        outlived=outlived,
+    )
     silent = member(1, is_reachable=False)
-    known = facts(1, engine=engine, view=view(member(0), silent, has_quorum=False))
+    seen = view(member(0), silent, has_quorum=False)
+    known = facts(1, engine=engine, view=seen, rebuilt=rebuilt)
     message = describe(known, decide(known)).message
     assert message.startswith("cluster-health check failed: 1 of 2 members answer")
-    assert message.endswith("run restore")
+    assert message.endswith(end)
 
 
 def test_a_related_certificate_that_serves_on_is_not_said_to_be_missing(paths, monkeypatch):

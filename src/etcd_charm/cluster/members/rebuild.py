@@ -100,6 +100,14 @@ def find_outlived(facts: Facts) -> str:
     return done.rebuild_id if is_news else ""
 
 
+def has_failed(facts: Facts) -> bool:
+    """Whether the last rebuild could not start this member, which has had no quorum since."""
+    done, engine = facts.rebuilt, facts.engine
+    if done is None or engine.rebuild_state is not RebuildState.FAILED:
+        return False
+    return engine.rebuild_id == done.rebuild_id != engine.outlived
+
+
 def find_obstacle(facts: Facts) -> str:
     """Return why a rebuild cannot succeed: no unit that is left has the data."""
     has_data = facts.engine.data not in WITHOUT_LOG or facts.has_shown_members
