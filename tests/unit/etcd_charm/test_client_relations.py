@@ -181,6 +181,20 @@ def test_no_hook_that_juju_would_repeat_grants_a_secret(bench, is_far):
     assert (state.get_relation(app.relation.id).local_app_data, b.engine.wakes) == (answer, [])
 
 
+def test_a_wake_whose_grant_was_refused_is_followed_by_one_that_grants_nothing(bench):
+    """Juju 3.6 keeps its secrets, and nothing else. Wakes that all fail hold up relation-broken."""
+    b = bench()
+    app = Requirer(0)
+    before = relate(b, b.found(), app, hooks=2)
+    made = b.wake(before).secrets - before.secrets
+    left = {dataclasses.replace(secret, remote_grants={}) for secret in made}
+    assert len(left) == 2
+    state = b.wake(change(before, secrets={*before.secrets, *left}))
+    assert (len(state.secrets), app.read(state)) == (len(before.secrets), {})
+    assert b.engine.wakes[-1][0] == 1
+    assert app.read(b.wake(state))["username"] == "app"
+
+
 def test_other_members_have_to_let_it_in_first(bench):
     b = bench(units={"etcd/0": "active", "etcd/1": "active"})
     state = b.found()

@@ -10,7 +10,8 @@ What is refused is said in the relation's databag, where both sides read it.
 
 Only a wake grants a secret. Juju 3.6 fails a hook that grants one by a relation that is being removed,
 and no hook can tell that it is. Juju would repeat that hook for ever, before relation-broken. A wake
-that fails is not repeated, and leaves no unit in error.
+that fails leaves no unit in error. The next one finds its secrets and only removes them: systemd repeats
+wakes that fail, and Juju runs those before the hooks of relations.
 """
 
 from collections.abc import Iterable
@@ -155,24 +156,27 @@ class ClientAnswers:
                 if untrusting:
                     is_behind |= facts.unit in untrusting
                     continue
-            if self._may_tell(bag, f"{relation.id}/{request.asked.request_id}/user"):
+            if self._may_tell(bag, f"{relation.id}/{request.asked.request_id}", "user", "tls"):
                 answers.append(self._tell(bag, relation, request, juju, facts))
         content = encode_answers(answers, refusals, relation.data[self._charm.app])
         is_incomplete = any(refusal.code == INCOMPLETE for refusal in refusals)
         if (
             is_incomplete
             and self._is_far(relation)
-            and self._may_tell(bag, f"{relation.id}//seal")
+            and self._may_tell(bag, f"{relation.id}/", "seal")
         ):
             content[KEY] = credentials.offer_seal(self._charm, bag, relation)
         bags.write(relation.data[self._charm.app], content)
         return is_behind
 
-    def _may_tell(self, bag: ops.RelationDataContent, place: str) -> bool:
-        """Whether a secret is granted already, or this hook may grant it; else ask for a wake."""
-        is_allowed = self.is_wake or place in bags.decode_object(bag, bags.CLIENT_SECRETS)
-        self.needs_wake |= not is_allowed
-        return is_allowed
+    def _may_tell(self, bag: ops.RelationDataContent, key: str, *names: str) -> bool:
+        """Whether secrets are granted already, or this hook may grant them; else ask for a wake."""
+        known = bags.decode_object(bag, bags.CLIENT_SECRETS)
+        new = {f"{key}/{name}" for name in names} - set(known)
+        if not new or (self.is_wake and not credentials.drop_unrecorded(self._charm.model, new)):
+            return True
+        self.needs_wake = True
+        return False
 
     def _is_far(self, relation: ops.Relation) -> bool:
         """Whether the other side is in another model, where its secrets stay."""

@@ -231,18 +231,20 @@ def keep_client_secrets(
             if secret.get_content(refresh=True) != content:
                 secret.set_content(content)
         else:
-            label = f"client-{place}"
-            found = _find_labelled(charm.model, label)
-            secret = (
-                charm.model.get_secret(id=found)
-                if found
-                else charm.app.add_secret(content, label=label)
-            )
+            secret = charm.app.add_secret(content, label=f"client-{place}")
             secret.grant(relation)
             known[place] = _id_of(secret)
         uris[name] = known[place]
     bags.write(bag, {bags.CLIENT_SECRETS: json.dumps(known, sort_keys=True)})
     return uris
+
+
+def drop_unrecorded(model: ops.Model, places: Iterable[str]) -> bool:
+    """Remove secrets that a failed hook has made for an application; return whether there were any."""
+    found = [uri for place in places if (uri := _find_labelled(model, f"client-{place}"))]
+    for uri in found:
+        model.get_secret(id=uri).remove_all_revisions()
+    return bool(found)
 
 
 def offer_seal(charm: ops.CharmBase, bag: Bag, relation: ops.Relation) -> str:
