@@ -22,6 +22,7 @@ from etcd_charm.cluster.members.founding import decide_adoption, decide_claim, d
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.membership import (
     decide_diverged,
+    decide_for_others,
     decide_foreign,
     decide_join,
     decide_membership,
@@ -152,12 +153,15 @@ def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
 
 
 def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
-    """Let a Juju leader that runs no member keep users and auth through the other members.
+    """Let a Juju leader that runs no member keep users, auth and the list through the other members.
 
     It comes back as they do while a member is away: no event follows what it records itself.
     """
     if not facts.is_leader or facts.view is None:
         return plan
+    if facts.view.has_quorum and not plan.steps:
+        chores = decide_for_others(facts, facts.view)
+        plan = replace(plan, steps=chores.steps, absent_since_s=chores.absent_since_s)
     kept, access = _add_access(facts, replace(plan, waiting=None, blocked=""))
     waiting = kept.waiting or Waiting(plan.blocked or PAUSED, WokenBy.TIMER, WATCH_S)
     app = replace(plan.app, access=access.record)

@@ -90,6 +90,33 @@ def test_an_empty_member_that_has_run_is_replaced_not_started():
     assert decide(known).steps == (RemoveMember(MemberId(100), "its data is gone"),)
 
 
+def test_a_new_unit_at_the_address_of_a_lost_member_waits_for_its_removal():
+    lost = member(5, peer_urls=(url(0),), is_reachable=False)
+    known = facts(1, 2, engine=EMPTY, view=view(member(1), member(2), lost))
+    plan = decide(known)
+    assert (plan.steps, plan.waiting.woken_by) == ((), WokenBy.TIMER)
+    assert "etcd5, which had this address" in describe(known, plan).message
+
+
+@pytest.mark.parametrize(
+    ("engine", "address"),
+    [
+        (EMPTY, 0),
+        (EMPTY, 5),
+        (EngineFacts(data=DataState.OURS, is_paused=True), 5),
+        (EngineFacts(data=DataState.DETACHED), 5),
+    ],
+)
+def test_a_leader_that_runs_no_member_removes_a_lost_one(engine, address):
+    """No other unit does. It may have the leader's address, and beside it etcd takes no learner."""
+    lost = member(5, peer_urls=(url(address),), is_reachable=False)
+    known = facts(1, 2, engine=engine, view=view(member(1), member(2), lost), is_leader=True)
+    later = dataclasses.replace(
+        known, absent_since_s=decide(known).absent_since_s, now_s=known.now_s + GHOST_ABSENCE_S
+    )
+    assert decide(later).steps == (RemoveMember(lost.member_id, "its unit is gone"),)
+
+
 def test_data_of_another_cluster_is_set_aside_by_a_joiner():
     foreign = EngineFacts(data=DataState.FOREIGN)
     plan = decide(facts(1, engine=foreign, view=view(member(1))))

@@ -4,6 +4,8 @@ The lock between units that want to join is the cluster itself: it admits one le
 A unit that finds another learner waits, and is woken when that one's databag says it votes.
 """
 
+from dataclasses import replace
+
 from etcd_charm.cluster.facts import (
     ClusterView,
     Facts,
@@ -124,11 +126,22 @@ def _is_nobody_left(facts: Facts) -> bool:
 
 
 def _enter(facts: Facts, view: ClusterView) -> Plan:
+    """Ask to join. A leader that is no member itself still removes what is in its way.
+
+    That is any member without a unit: etcd takes no learner while a voter is missing.
+    """
+    chores = decide_for_others(facts, view)
+    if chores.steps or (view.learners and chores.waiting is not None):
+        return chores
+    return replace(_decide_entry(facts, view), absent_since_s=chores.absent_since_s)
+
+
+def _decide_entry(facts: Facts, view: ClusterView) -> Plan:
+    if former := next((one for one in view.members if facts.peer_url in one.peer_urls), None):
+        reason = f"waiting for the removal of {former.name}, which had this address"
+        return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if view.learners:
         who = _name_unit(facts, view.learners[0])
-        chores = _decide_for_others(facts, view)
-        if chores.waiting is not None:
-            return chores  # a leader that is no member itself still removes what is in its way
         return Plan(waiting=Waiting(f"waiting for {who} to finish joining", WokenBy.PEER))
     if mover := _find_lone_mover(facts, view):
         reason = f"waiting for {mover} to announce its address"
@@ -207,7 +220,7 @@ def decide_membership(facts: Facts) -> Plan:
             reason = "its member is still listed under a former unit's name"
             return Plan(waiting=Waiting(reason, WokenBy.TIMER, PROMOTE_SOON_S))
         return _decide_removed()
-    return _decide_own_change(facts, member) or _decide_for_others(facts, view)
+    return _decide_own_change(facts, member) or decide_for_others(facts, view)
 
 
 def _decide_stopped(facts: Facts) -> Plan:
@@ -268,7 +281,7 @@ def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
     return None
 
 
-def _decide_for_others(facts: Facts, view: ClusterView) -> Plan:
+def decide_for_others(facts: Facts, view: ClusterView) -> Plan:
     """Do what a unit cannot do itself: remove what it left behind.
 
     One actor: the Juju leader. One that leaves runs no hooks but its teardown, which may wait for
