@@ -419,7 +419,9 @@ class Reconciler:
         if self._is_pausing:
             engine = replace(engine, is_paused=True)
         shown = (*juju.peers, *juju.leavers)
-        others = [peer.client_url for peer in shown if peer.member_id and peer.client_url]
+        others = {
+            one.client_url: one.member_id for one in shown if one.member_id and one.client_url
+        }
         own_url = (engine.client_url or juju.client_url) if engine.is_running else ""
         # During a restore all members are stopped: asking them would only take time.
         # That is all others until it is over, and the restorer until it has swapped.

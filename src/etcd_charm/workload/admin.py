@@ -55,12 +55,14 @@ class Admin:
     def _connect(self, url: str, timeout_s: float) -> Client:
         return Client([url], tls=self.tls, timeout_s=timeout_s)
 
-    def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
+    def look(
+        self, own_url: str, peer_urls: Sequence[str], marks: cluster_view.Marks | None = None
+    ) -> ClusterView | None:
         """Return the cluster as seen now, or `None` if no member answers."""
         if not self._certificate.is_file():
             return None
         urls = list(dict.fromkeys(url for url in (own_url, *peer_urls) if url))
-        return cluster_view.look(self._connect, urls)
+        return cluster_view.look(self._connect, urls, marks)
 
     def _ask(self, url: str, question: Callable[[Client], _Answer]) -> _Answer | None:
         """Ask one member; `None` if it does not answer."""

@@ -82,11 +82,34 @@ class _Said:
     is_current: bool = False
     """That list was read through a quorum."""
 
+    @property
+    def cluster_id(self) -> int:
+        """0 if it has not answered."""
+        return self.status.cluster_id if self.status else 0
 
-def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
+
+@frozen
+class Marks:
+    """What tells this cluster from another one, which may have got the address of a lost member."""
+
+    own_urls: tuple[str, ...]
+    ids: frozenset[int]
+    """Of its members, and of itself."""
+
+    def fit(self, url: str, said: _Said) -> bool:
+        """Whether an answer is this cluster's. With TLS no other one lets the charm in."""
+        if url in self.own_urls or url.startswith("https://"):
+            return True
+        return said.status is not None and bool(
+            {said.status.member_id, said.cluster_id} & self.ids
+        )
+
+
+def look(connect: Connect, urls: Sequence[str], marks: Marks | None = None) -> ClusterView | None:
     """Return the cluster as seen now, or `None` if no member answers."""
     said = ask_all(urls, lambda url: _ask_member(connect, url))
-    with_list = [one for one in said.values() if one.members]
+    ours = (one for url, one in said.items() if marks is None or marks.fit(url, one))
+    with_list = [one for one in ours if one.members]
     if not with_list:
         return None
     best = next((one for one in with_list if one.is_current), with_list[0])
@@ -96,7 +119,10 @@ def look(connect: Connect, urls: Sequence[str]) -> ClusterView | None:
     if best.is_current:  # the others may have been asked just before an election ended
         early = [url for url, one in said.items() if one.status and not one.status.leader_id]
         said |= ask_all(early, lambda url: _ask_member(connect, url))
-    present = {url: said[url] for url in announced}
+    present = {
+        url: said[url] if said[url].cluster_id in (0, best.cluster_id) else _Said()
+        for url in announced
+    }
     answers = [one.status for one in present.values() if one.status is not None]
     leader = next((status.leader_id for status in answers if status.leader_id), 0)
     awake = [url for url, one in present.items() if one.status is not None]

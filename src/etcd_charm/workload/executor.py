@@ -293,9 +293,12 @@ class LocalWorkload(Workload):
             stopped_for=memory.stopped_for,
         )
 
-    def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
-        wanted, doors = self._wanted, self._memory.load().doors
-        view = self._admin.look(own_url, (*moves.list_more(own_url, wanted), *peer_urls, *doors))
+    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
+        wanted, memory = self._wanted, self._memory.load()
+        more = moves.list_more(own_url, wanted)
+        ids = frozenset((*peers.values(), memory.doors_cluster_id))
+        marks = cluster_view.Marks((own_url, *more), ids)
+        view = self._admin.look(own_url, (*more, *peers, *memory.doors), marks)
         if view is not None:
             moves.note_places(self._memory, view, wanted)
             cluster_view.note_quorum(self._memory, view, int(time.time()))

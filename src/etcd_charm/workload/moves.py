@@ -97,8 +97,8 @@ def note_places(memory: MemoryFile, view: ClusterView, wanted: Wanted | None) ->
     known = memory.load()
     if view.has_quorum:
         doors = tuple(sorted(url for member in view.members for url in member.client_urls))
-        if doors != known.doors:
-            memory.note(doors=doors)
+        if (doors, view.cluster_id) != (known.doors, known.doors_cluster_id):
+            memory.note(doors=doors, doors_cluster_id=view.cluster_id)
     if wanted is None:
         return
     urls = next((m.peer_urls for m in view.members if m.name == wanted.member_name), ())

@@ -1,10 +1,12 @@
 """What the charm sees of members that are slow, that hang and that are dead."""
 
 import signal
+import socket
 import sys
 import threading
 import time
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -29,6 +31,11 @@ def look(cluster: Cluster) -> ClusterView:
     )
     assert view is not None
     return view
+
+
+def read_leader(url: str) -> int:
+    with Client([url]) as client:
+        return client.status().leader_id
 
 
 def test_a_slow_member_is_not_lost(tmp_path: Path) -> None:
@@ -60,6 +67,38 @@ def test_who_hangs_is_told_from_who_is_dead(
     assert not view.has_quorum
     seen = {member.name: (member.is_reachable, member.is_slow) for member in view.members}
     assert seen == {"m0": (False, False), "m1": (False, True), "m2": (True, False)}
+
+
+def test_another_cluster_at_a_lost_members_address_is_not_taken_for_ours(tmp_path: Path) -> None:
+    """Its list lacks our member, whose data would go aside. In plain http no certificate tells."""
+
+    def connect(url: str, limit_s: float) -> Client:
+        return Client([other.endpoints[0] if url == lost.client_url else url], timeout_s=limit_s)
+
+    for name in ("ours", "other"):
+        (tmp_path / name).mkdir()
+    with (
+        Cluster("raftkv", tmp_path / "ours", size=2) as cluster,
+        Cluster("raftkv", tmp_path / "other") as other,
+    ):
+        cluster.wait_published()
+        own, lost = cluster.members
+        urls, before = (lost.client_url, own.client_url), look(cluster)
+        member_ids = frozenset(one.member_id for one in before.members)
+        lost.kill()
+        with socket.create_server(("127.0.0.1", urlsplit(lost.client_url).port)):
+            wait_for(lambda: not read_leader(own.client_url), 20, "the last one has no quorum")
+            for marks in (
+                cluster_view.Marks((own.client_url,), frozenset()),
+                cluster_view.Marks((), frozenset({before.cluster_id})),
+                cluster_view.Marks((), member_ids),
+            ):
+                view = cluster_view.look(connect, urls, marks)
+                assert view is not None
+                assert (view.cluster_id, view.leader_id) == (before.cluster_id, 0)
+                assert [one.name for one in view.members if one.is_reachable] == ["m0"]
+            own.kill()
+            assert cluster_view.look(connect, urls, marks) is None
 
 
 @pytest.mark.parametrize("engine", ["raftkv", "etcd"])

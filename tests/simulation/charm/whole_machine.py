@@ -114,10 +114,10 @@ class WholeMachine(FakeEngine):
         is_joining = own is not None and own.is_learner and own.is_running
         return is_joining and cluster is not None and not cluster.has_quorum()
 
-    def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
+    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         """Ask the own member, those that others show, and those that were there before."""
         doors = [self.actor] if own_url and self.actor.is_running else []
-        doors += [unit for unit in self.model.present if unit.client_url in peer_urls]
+        doors += [unit for unit in self.model.present if unit.client_url in peers]
         doors += [self.model.units[name] for name in self.actor.doors]
         for door in doors:
             is_open = door.is_running and self.model.can_ask(self.actor, door)

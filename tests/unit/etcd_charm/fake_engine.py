@@ -279,9 +279,9 @@ class FakeEngine:
             has_swapped=self.has_swapped,
         )
 
-    def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
+    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         self.looks_count += 1
-        is_reached = bool(own_url or peer_urls or self.doors)
+        is_reached = bool(own_url or peers or self.doors)
         view = self.cluster.view() if self.cluster and is_reached else None
         self.doors = self.doors or (view is not None and len(view.members) > 1)
         is_electing = self.elects_after_steps and bool(self.steps)

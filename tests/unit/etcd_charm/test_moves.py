@@ -32,8 +32,8 @@ def moving(machine, monkeypatch):
     machine.asked = []
     machine.listed = HOME
 
-    def look(_self, own_url, others):
-        machine.asked = [own_url, *others]
+    def look(_self, own_url, others, marks):
+        machine.asked, machine.marks = [own_url, *others], marks
         return view(replace(member(0), name="etcd0", peer_urls=(machine.listed,)), member(1))
 
     monkeypatch.setattr(Admin, "look", look)
@@ -62,12 +62,12 @@ def test_an_engine_listens_where_the_member_list_has_it_until_that_is_changed(
     workload = moving.workload
     for address, port in (PLACES[0], *moves):
         workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
-        workload.look("https://10.0.0.1:2379", ())
+        workload.look("https://10.0.0.1:2379", {})
         if start is not None:
             workload.execute(start, None)
         assert read_listeners(moving, "peer") == {"10.0.0.1:2380", f"{address}:{port}"}
     moving.listed = f"https://{address}:{port}"
-    workload.look("https://10.0.0.1:2379", ())
+    workload.look("https://10.0.0.1:2379", {})
     workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
     assert read_listeners(moving, "peer") == {f"{address}:{port}"}
 
@@ -80,8 +80,14 @@ def test_a_machine_that_lost_power_before_its_turn_is_found_at_its_new_port(movi
     moved = replace(wanted, settings=settings, client_url="https://10.0.0.1:4379")
     workload.prepare(moved, None)
     assert read_listeners(moving, "client") == {"0.0.0.0:2379", "0.0.0.0:4379"}
-    workload.look("https://10.0.0.1:2379", ())
+    workload.look("https://10.0.0.1:2379", {})
     assert moving.asked[:2] == ["https://10.0.0.1:2379", "https://10.0.0.1:4379"]
+
+
+def test_the_cluster_is_known_by_its_last_id_and_by_the_members_of_other_units(moving):
+    seen = moving.workload.look("https://10.0.0.1:2379", {})
+    moving.workload.look("", {"http://10.0.0.7:2379": 77})
+    assert moving.marks.ids == {seen.cluster_id, 77}
 
 
 def test_a_former_port_is_left_to_whoever_has_it_now(moving, authorities, monkeypatch):

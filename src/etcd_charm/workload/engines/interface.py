@@ -460,8 +460,8 @@ class Workload(OptionsHere, Protocol):
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         """Return what the engine does and what its data directory holds."""
 
-    def look(self, own_url: str, peer_urls: Sequence[str]) -> ClusterView | None:
-        """Ask the members how the cluster is: at these addresses, and where members were before."""
+    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
+        """Ask the members how the cluster is: at these members' addresses, and where members were before."""
 
     def execute(self, step: Step, view: ClusterView | None) -> None:
         """Carry out one step of a plan.

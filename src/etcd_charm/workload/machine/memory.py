@@ -84,6 +84,7 @@ class Memory:
     doors: tuple[str, ...] = ()
     """Client URLs of the members when they last answered with a quorum: Juju may have dropped the
     relation to the only unit that still knows."""
+    doors_cluster_id: int = 0
     no_quorum_since_s: int = 0
     """See `EngineFacts`."""
     renews: bool = False
