@@ -26,6 +26,27 @@ def leaver(bench, *others: str):
     return b, state
 
 
+@pytest.mark.parametrize(
+    "name", ["pause", "generate-client-certificates", "package-client-credentials"]
+)
+def test_a_leaver_refuses_what_it_would_not_carry_out(bench, name):
+    """Its member goes on serving, and no other unit reads of a certificate that it issues."""
+    b, state = leaver(bench, "etcd1", "etcd2")
+    with pytest.raises(testing.ActionFailed, match="this unit is leaving"):
+        b.run(b.context.on.action(name), change(state, leader=False))
+    assert b.engine.is_running
+    assert not b.engine.is_paused
+    assert not b.engine.load_issued()
+
+
+def test_a_leaver_says_that_a_revocation_waits_for_its_end(bench):
+    b, state = leaver(bench, "etcd1", "etcd2")
+    state = b.run(b.context.on.action("generate-client-certificates"), state)
+    revoke = b.context.on.action("revoke-client-certificate", params={"cn": "operator"})
+    assert "operator" in app_bag(b.run(revoke, state))["revoked"]
+    assert "until it is gone" in b.context.action_results["warning"]
+
+
 def test_a_leaver_hands_over_is_removed_and_stops(bench):
     b, state = leaver(bench, "etcd1", "etcd2")
     state = b.run(b.context.on.stop(), state)

@@ -42,6 +42,7 @@ NOT_RENEWED = (
     "the server's certificate stays: an authority of the legacy form signs anew only when the option "
     "certificate-extra-sans changes"
 )
+STILL_LET_IN = "this unit is leaving: its member lets them in until it is gone"
 README = """Client credentials of the etcd application {application}.
 
   export ETCDCTL_API=3
@@ -77,6 +78,10 @@ class CredentialActions:
     def _make_credentials(self, event: ops.ActionEvent) -> None:
         juju, facts = self.context.observe()
         wanted = juju.describe_wanted()
+        if (
+            juju.is_dying and not juju.is_leader
+        ):  # nobody reads its databag, so nobody could revoke
+            raise ActionRefused("this unit is leaving: run this on another one")
         if facts.restore is not None or facts.rebuild is not None:
             work = "restore" if facts.restore is not None else "rebuild"
             raise ActionRefused(
@@ -182,6 +187,8 @@ class CredentialActions:
         self.context.carry_out()
         names = ", ".join(f"{entry.cn} ({entry.serial})" for entry in chosen)
         event.set_results({"output": f"revoked: {names}", "count": str(len(chosen))})
+        if juju.is_dying:
+            event.set_results({"warning": STILL_LET_IN})
 
     def _is_user(self, facts: Facts, name: str) -> bool:
         """Whether the cluster has a user of that name, whose certificate may be on its way here."""

@@ -149,6 +149,10 @@ class MemberActions:
     def _pause(self, event: ops.ActionEvent) -> None:
         """Stop this unit's member for work on its machine, if the cluster can spare it."""
         _, facts = self.context.observe()
+        if facts.is_dying:
+            raise ActionRefused(
+                "this unit is leaving: its member stops when the cluster lets it go"
+            )
         if facts.engine.is_paused:
             if facts.engine.is_running:
                 self.context.carry_out()
