@@ -223,7 +223,7 @@ class Admin:
                 text = error.message.removeprefix("etcdserver: ")
                 problem = PLAIN.get(text, text)
             except KvClientError as error:
-                problem = str(error)
+                problem = PLAIN.get(error.message.removeprefix("etcdserver: "), str(error))
         raise Retry(problem)
 
 

@@ -22,6 +22,7 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
 )
 from etcd_charm.workload import cluster_view, executor
+from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import restoring, v2_keys
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
@@ -30,6 +31,7 @@ from etcd_charm.workload.executor import LocalWorkload
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import Memory, MemoryFile, RestoreMemory
 from etcd_charm.workload.machine.storage import OWNER_FILE, DataDirectory
+from kvclient import Unavailable
 from tests.unit.etcd_charm.test_decisions import member, view
 from tests.unit.etcd_charm.test_workload_files import authorities, make_wanted, paths
 
@@ -511,3 +513,14 @@ def test_the_machine_remembers_since_when_there_is_no_quorum(machine):
     assert [note(10), note(20), note(30, has_quorum=True), note(40)] == [10, 10, 0, 40]
     machine.workload.execute(RestartMember("c1"), None)
     assert note(50) == 50
+
+
+def test_a_refusal_that_may_pass_is_said_in_plain_words_too(paths, monkeypatch):
+    """etcd takes no learner while a voter is missing, and says that with the code UNAVAILABLE."""
+
+    def refuse(*_):
+        raise Unavailable("etcdserver: unhealthy cluster", "http://10.0.0.1:2379")
+
+    monkeypatch.setattr(Admin, "_connect", refuse)
+    with pytest.raises(Retry, match=r"^not all members run$"):
+        Admin(paths).add_learner(["http://10.0.0.1:2379"], "https://10.0.0.2:2380")
