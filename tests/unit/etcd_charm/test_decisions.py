@@ -95,7 +95,7 @@ def test_a_new_unit_at_the_address_of_a_lost_member_waits_for_its_removal():
     known = facts(1, 2, engine=EMPTY, view=view(member(1), member(2), lost))
     plan = decide(known)
     assert (plan.steps, plan.waiting.woken_by) == ((), WokenBy.TIMER)
-    assert "etcd5, which had this address" in describe(known, plan).message
+    assert "waiting for etcd5 to be removed" in describe(known, plan).message
 
 
 @pytest.mark.parametrize(

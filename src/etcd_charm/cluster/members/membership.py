@@ -138,7 +138,9 @@ def _enter(facts: Facts, view: ClusterView) -> Plan:
 
 def _decide_entry(facts: Facts, view: ClusterView) -> Plan:
     if former := next((one for one in view.members if facts.peer_url in one.peer_urls), None):
-        reason = f"waiting for the removal of {former.name}, which had this address"
+        reason = (
+            f"waiting for {former.name} to be removed or to move: it is listed at this address"
+        )
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if view.learners:
         who = _name_unit(facts, view.learners[0])
