@@ -78,9 +78,8 @@ class CredentialActions:
     def _make_credentials(self, event: ops.ActionEvent) -> None:
         juju, facts = self.context.observe()
         wanted = juju.describe_wanted()
-        if (
-            juju.is_dying and not juju.is_leader
-        ):  # nobody reads its databag, so nobody could revoke
+        # Nobody reads a leaver's databag, so nobody could revoke what it issues.
+        if juju.is_dying and not juju.is_leader:
             raise ActionRefused("this unit is leaving: run this on another one")
         if facts.restore is not None or facts.rebuild is not None:
             work = "restore" if facts.restore is not None else "rebuild"
