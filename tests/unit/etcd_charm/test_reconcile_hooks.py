@@ -25,6 +25,7 @@ def change(state: testing.State, **changes) -> testing.State:
         "secrets": state.secrets,
         "config": state.config,
         "resources": state.resources,
+        "networks": state.networks,
     }
     return testing.State(**{**fields, **changes})
 
