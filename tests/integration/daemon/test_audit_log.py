@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import gzip
 import json
 import os
@@ -21,7 +22,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdwire.messages import PutRequest
+from etcdwire.messages import PutRequest, RangeRequest, RangeResponse
 from etcdwire.messages_lock import LockRequest, LockResponse
 from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError, put
@@ -97,6 +98,28 @@ def test_writes_that_a_worker_process_gathers(tmp_path: Path) -> None:
     assert [line.get("revision") for line in lines] == [first, None, first + 1]
     assert all(line["remote"].startswith("127.0.0.1:") for line in lines)
     assert "a value" not in file.read_text()
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_put_is_logged_with_the_key_that_it_wrote(workers: int, tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    messages = [
+        *(encode(PutRequest(b"k" * size, b"v")) for size in (1, 127, 128, 20_000)),
+        encode(PutRequest(b"k", b"again", prev_kv=True)),
+        b"\x12\x01v\x0a\x04last",  # a client may send fields in any order
+        b"\x0a\x08harmless\x12\x01v\x0a\x06secret",  # and more than once: the last one counts
+    ]
+    flags = (f"--audit-log={file}", f"--workers={workers}")
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
+        with contextlib.closing(Wire(cluster.endpoints[0])) as wire:
+            for message in messages:
+                wire.call(b"KV/Put", message, end=True)
+            wire.flush()
+            wait_for(lambda: len(read_lines(file)) == len(messages), 20, "logged")
+        for line in read_lines(file):
+            asked = RangeRequest(line["key"].encode(), revision=line["revision"])
+            (row,) = client.call(b"/etcdserverpb.KV/Range", asked, RangeResponse).kvs
+            assert row.mod_revision == line["revision"]
 
 
 def test_it_goes_on_in_a_new_file_after_sighup(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 from etcdwire.errors import ApiError, Code
 from etcdwire.messages import LeaseRevokeRequest
 from etcdwire.protobuf import DecodeError, decode
+from etcdwire.usual_txn import read_usual_txn
 from raftkv.api.access import Caller
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
@@ -30,6 +31,8 @@ from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 
 _TXN: Final = b"/etcdserverpb.KV/Txn"
+_USUAL_OPS_MAX: Final = 8
+"""A longer transaction is not read twice to find out that it is unusual."""
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 _LEASE_REVOKE: Final = b"/etcdserverpb.Lease/LeaseRevoke"
 _READS: Final = frozenset(
@@ -70,9 +73,13 @@ def sender_of(host: Host, caller: Caller, remote: str) -> Sender:
 def audit(host: Host, call: Call, path: bytes, message: bytes, sender: Sender) -> Call:
     """The call to serve in place of this one, so that its end is logged."""
     sink = host.audit
-    if sink is None or not is_logged(sink, path, message):
+    if sink is None:
+        return call
+    usual = read_usual_txn(message, _USUAL_OPS_MAX) if path == _TXN else None
+    if usual is None and not is_logged(sink, path, message):
         return call
     audited = _AuditedCall(path, message, sender, time.time())
+    audited.usual = usual
     audited.sink = sink
     audited.call = call
     if path == _LEASE_REVOKE:

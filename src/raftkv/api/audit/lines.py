@@ -13,8 +13,9 @@ from typing import Any, Final, Protocol
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire import messages_lock as ml
+from etcdwire import usual_txn
 from etcdwire.data_classes import frozen
-from etcdwire.hot import decode_put, decode_range, decode_txn, split_put
+from etcdwire.hot import decode_put, decode_range, decode_txn
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import DecodeError, Message, decode, decode_varint
 
@@ -25,13 +26,13 @@ LEASE_EXPIRE: Final = b"LeaseExpire"
 PUT: Final = b"/etcdserverpb.KV/Put"
 _OK: Final = '"ok"'
 _THOUSANDTHS: Final = tuple(f"{number:03d}" for number in range(1000))
-_NOT_TEXT: Final = "\ufffd"
-"""What stands for bytes that are no UTF-8."""
 _KEY_VALUES: Final = 0x12
+_SUCCEEDED: Final = b"\x10\x01"
+"""Behind the header of a transaction's answer."""
 _ALARM_ACTIONS: Final = {action.value: action.name.lower() for action in m.AlarmAction}
 Range = tuple[bytes, bytes]
-EndedPut = tuple[bytes, bytes | int, "Sender", float]
-"""Message, answer or its revision, sender and beginning of a write of one key that ended well."""
+EndedPut = tuple[bytes, int, "Sender", float, bytes, bytes]
+"""Key, revision, sender, beginning, message and answer of a write of one key."""
 
 
 class Sender:
@@ -57,7 +58,7 @@ class AuditedRequest:
 
     __slots__ = (
         "answer", "began_s", "ended_s", "error", "leased", "message", "path", "revision", "sender",
-        "streamed_bytes", "streamed_keys",
+        "streamed_bytes", "streamed_keys", "usual",
     )  # fmt: skip
 
     def __init__(self, path: bytes, message: bytes, sender: Sender, began_s: float) -> None:
@@ -75,6 +76,8 @@ class AuditedRequest:
         """Keys that were deleted with their lease."""
         self.streamed_bytes = self.streamed_keys = 0
         """Of an answer that was sent in pieces."""
+        self.usual: usual_txn.UsualTxn | None = None
+        """What the message says, if it is a transaction of the usual shape."""
 
 
 class AuditSink(Protocol):
@@ -156,15 +159,11 @@ def _duration_text(took_s: float) -> str:
 
 def request_of_put(put: EndedPut, ended_s: float) -> AuditedRequest:
     """The same as a request of any kind."""
-    message, answer, sender, began_s = put
+    _, revision, sender, began_s, message, answer = put
     request = AuditedRequest(PUT, message, sender, began_s)
     if sender.find_again is not None:
         request.sender = sender.find_again()
-    request.ended_s = ended_s
-    if isinstance(answer, int):
-        request.revision = answer
-    else:
-        request.answer = answer
+    request.ended_s, request.revision, request.answer = ended_s, revision, answer
     return request
 
 
@@ -211,36 +210,38 @@ class AuditLines:
     def lines_of_puts(self, puts: Iterable[EndedPut], ended_s: float) -> str:
         """Lines for writes that ended together.
 
-        Most requests are such: here one costs a microsecond, a fifth of what ``line`` takes.
+        Most requests are such: here one costs a tenth of what ``line`` takes.
         """
         if self._is_filtered:
-            return "".join([self.line(request_of_put(put, ended_s)) for put in puts])
+            puts = filter(self._may_be_wanted, puts)
         made: list[str] = []
         time_text = _time_text(int(ended_s * 1000))
         last_sender, last_began_s, head, tail = NO_SENDER, -1.0, "", ""
-        at = high = 0
-        behind_low = b""  # the first byte of a revision has its lowest bits
         for put in puts:
-            message, answer, sender, began_s = put
-            usual = split_put(message, 0)
-            name = (usual[0] if usual else decode_put(message).key).decode(errors="replace")
-            if _NOT_TEXT in name or sender.find_again is not None:
-                made.append(self.line(request_of_put(put, ended_s)))
-                continue
+            key, revision, sender, began_s, _, _ = put
             if sender is not last_sender or began_s != last_began_s:
+                if sender.find_again is not None:
+                    made.append(self.line(request_of_put(put, ended_s)))
+                    continue
                 last_sender, last_began_s = sender, began_s
                 head = f'{{"time":"{time_text}",{sender.text},"method":"Put","key":'
                 tail = f',"result":"ok","ms":{_duration_text(ended_s - began_s)}}}\n'
-            if isinstance(answer, int):
-                revision = answer
-            elif at and answer[at] > 127 and answer[at + 1 :] == behind_low:
-                revision = high + answer[at]
+            try:
+                name = encode_basestring(key.decode())
+            except UnicodeDecodeError:
+                made.append(self.line(request_of_put(put, ended_s)))
             else:
-                revision = self._revision_of(answer)
-                at = self._revision_at
-                high, behind_low = revision - answer[at], answer[at + 1 :]
-            made.append(f'{head}{encode_basestring(name)},"keys":1,"revision":{revision}{tail}')
+                made.append(f'{head}{name},"keys":1,"revision":{revision}{tail}')
         return "".join(made)
+
+    def _may_be_wanted(self, put: EndedPut) -> bool:
+        """Whether the filter takes it; ``line`` decides about a user who is not known yet."""
+        key, sender, wanted = put[0], put[2], self._filter
+        return (
+            (not wanted.prefixes or key.startswith(wanted.prefixes))
+            and not key.startswith(wanted.excluded_prefixes)
+            and (sender.find_again is not None or wanted.has_user(sender.user))
+        )
 
     def _revision_of(self, answer: bytes) -> int:
         """The revision in an answer's header."""
@@ -254,6 +255,11 @@ class AuditLines:
 
     def _describe(self, request: AuditedRequest) -> str | None:
         """Further fields; None when the filter leaves the request out."""
+        if key := _find_guarded_put(request):
+            if self._is_filtered and not self._filter.has_keys([(key, b"")]):
+                return None
+            change = f'{{"method":"Put","key":{encode_basestring(key.decode())}}}'
+            return f',"succeeded":true,"changes":[{change}],"keys":1'
         describe = _DESCRIBED.get(request.path)
         if describe is None:
             return ""
@@ -338,6 +344,19 @@ def _txn(request: AuditedRequest) -> Described:
         "keys": sum(count for _, _, count in changes),
     }
     return [one for _, one, _ in changes] or [one for _, one in wanted], fields
+
+
+def _find_guarded_put(request: AuditedRequest) -> bytes:
+    """The key, in ASCII, that a usual transaction has put because its guards held; else empty.
+
+    Kubernetes writes like that. Decoding request and answer would cost as much as the write.
+    """
+    answer = request.answer
+    if request.usual is not None and answer and answer.startswith(_SUCCEEDED, 2 + answer[1]):
+        for tag, key, _, _ in request.usual[1]:
+            if tag == usual_txn.PUT and key.isascii():
+                return key
+    return b""
 
 
 def _changes(asked: m.TxnRequest, answer: m.TxnResponse) -> Iterator[tuple[str, Range, int]]:

@@ -23,6 +23,8 @@ from raftkv.api.calls import (
     AlteredCall,
     Call,
     LongCall,
+    WriteWaiter,
+    as_caller,
     demand_keys,
     is_unidentified,
     propose,
@@ -46,7 +48,7 @@ from raftkv.store.txn import (
     list_operations,
 )
 
-_PUT = bytes((CommandKind.PUT,))
+PUT_COMMAND = bytes((CommandKind.PUT,))
 _DELETE_RANGE = bytes((CommandKind.DELETE_RANGE,))
 _TXN = bytes((CommandKind.TXN,))
 SERIALIZABLE = b"\x38\x01"
@@ -54,13 +56,23 @@ SERIALIZABLE = b"\x38\x01"
 
 
 def put(host: Host, call: Call, data: bytes) -> None:
+    accept_put(host, call, data)
+    host.propose(as_caller(call, PUT_COMMAND + data), WriteWaiter(host, call))
+
+
+def accept_put(host: Host, call: Call, data: bytes) -> bytes:
+    """Return the key of a put that may be proposed.
+
+    Raises:
+        ApiError, DecodeError: it may not.
+    """
     request = decode_put(data)
     check_put(request)
     if call.identity is not None:
         policy.check_put(call.identity.rights, request)
     _check_size(host, data)
     _check_quota(host)
-    propose(host, call, _PUT + data)
+    return request.key
 
 
 def delete_range(host: Host, call: Call, data: bytes) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -12,7 +11,6 @@ from typing import Final
 from etcdwire.errors import ApiError, Code
 from etcdwire.http import frames, grpc
 from etcdwire.protobuf import DecodeError
-from raftkv.api.audit.lines import AuditSink, Sender, request_of_put
 from raftkv.api.calls import BodyWriter, undecodable
 from raftkv.server import limits
 from raftkv.server.protocols.http2_carrier import CallCarrier
@@ -93,36 +91,6 @@ class UnaryCall:
             return False
         self._codec.expired.discard(self._stream_id)
         return True
-
-
-class AuditedPut(UnaryCall):
-    """A write of one key, and what the audit log wants to know: most calls are such."""
-
-    __slots__ = ("_began_s", "_message", "_sender", "_sink")
-
-    def __init__(
-        self, codec: CallCarrier, stream_id: int, counter: Counter,
-        sink: AuditSink, message: bytes, sender: Sender, began_s: float,
-    ) -> None:  # fmt: skip
-        self._codec = codec
-        self._stream_id = stream_id
-        self._counter = counter
-        self._sink = sink
-        self._message = message
-        self._sender = sender
-        self._began_s = began_s
-
-    def ok(self, body: bytes) -> None:
-        """Answer, and log it."""
-        self._sink.note_put((self._message, body, self._sender, self._began_s))
-        UnaryCall.ok(self, body)
-
-    def fail(self, error: ApiError) -> None:
-        """Answer with a status only, and log it."""
-        failed = request_of_put((self._message, b"", self._sender, self._began_s), time.time())
-        failed.error = error.message
-        self._sink.note(failed)
-        UnaryCall.fail(self, error)
 
 
 class _UnaryBody:

@@ -43,8 +43,9 @@ from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.api.v3.lease import KeepAliveStream
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.watch import WatchStream
+from raftkv.server.protocols.audited_put import AuditedPut
 from raftkv.server.protocols.deadlines import Deadlines
-from raftkv.server.protocols.grpc_calls import AuditedPut, StreamedCall, UnaryCall
+from raftkv.server.protocols.grpc_calls import StreamedCall, UnaryCall
 from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.protocols.http2_carrier import PlainReply, Session
 from raftkv.server.protocols.timed_call import Counter, TimedCall
@@ -194,8 +195,10 @@ class Http2Calls:
             if sink is None:
                 call = UnaryCall(self, stream_id, counter)
             elif route.path == PUT:
-                sender = self.find_sender(head)
-                call = AuditedPut(self, stream_id, counter, sink, message, sender, self.received_s)
+                call = route = put = AuditedPut(self, stream_id, counter)
+                put.sink, put.message, put.began_s = sink, message, self.received_s
+                is_known = head is self._sender_head
+                put.sender = self._last_sender if is_known else self.find_sender(head)
             else:
                 call = UnaryCall(self, stream_id, counter)
                 call = audit(self._host, call, route.path, message, self.find_sender(head))

@@ -173,12 +173,13 @@ class AuditedWrite(GatheredWrite):
         """Answer, and log it."""
         if type(result) is tuple:
             message, sender, began_s = self.asked
-            self.sink.note_put((message, result[0], sender, began_s))
-        super().applied(result)
+            key = message[2 : 2 + message[1]]  # workers gather only what ``split_put`` takes
+            self.sink.note_put((key, result[0], sender, began_s, message, b""))
+        GatheredWrite.applied(self, result)
 
     def _fail(self, error: ApiError) -> None:
         message, sender, began_s = self.asked
-        failed = request_of_put((message, 0, sender, began_s), time.time())
+        failed = request_of_put((b"", 0, sender, began_s, message, b""), time.time())
         failed.error = error.message
         self.sink.note(failed)
         super()._fail(error)

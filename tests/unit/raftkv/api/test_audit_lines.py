@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 from dataclasses import fields
 from typing import get_type_hints
@@ -123,6 +124,27 @@ def test_a_transaction_tells_what_it_changed(host: OneMember) -> None:
         {"method": "Put", "key": "b"},
     ]
     assert (second["succeeded"], second["keys"], second["revision"]) == (True, 2, 3)
+
+
+@pytest.mark.parametrize("key", [b"app/a", b'"\n\\', "ü".encode(), b"\xff"])
+def test_usual_transactions_have_the_same_lines_as_others(host: OneMember, key: bytes) -> None:
+    put = m.RequestOp(request_put=m.PutRequest(key, b"v"))
+    refused = m.RequestOp(request_put=m.PutRequest(key, b"v", lease=7))
+    delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(key))
+    read = m.RequestOp(request_range=m.RangeRequest(b"other"))
+    branches = ([], [put], [read, put], [refused], [delete], [read])
+    for then, otherwise, version in itertools.product(branches, branches, (0, 1)):
+        guard = m.Compare(m.CompareResult.EQUAL, m.CompareTarget.VERSION, b"no", version=version)
+        asked = encode(m.TxnRequest([guard], then, otherwise))
+        METHODS["Txn"].handler(host, audit(host, Answer(), KV + b"Txn", asked, NO_SENDER), asked)
+        host.run_later()
+    filters = AuditFilter(), AuditFilter(prefixes=(b"app/",))
+    quick = [host.audit.lines(wanted) for wanted in filters]
+    assert len(quick[0]) == 64
+    for request in host.audit.requests:
+        assert request.usual is not None
+        request.usual = None
+    assert quick == [host.audit.lines(wanted) for wanted in filters]
 
 
 def test_reads_are_logged_on_request_only(host: OneMember) -> None:
@@ -309,29 +331,23 @@ def test_filters(wanted: AuditFilter, expected: list[str]) -> None:
     assert found == expected
 
 
-def test_writes_that_ended_together_have_the_same_lines(host: OneMember) -> None:
+def test_writes_that_ended_together_have_the_same_lines() -> None:
     ann, late = Sender("ann", "10.0.0.1:5"), Sender("", "10.0.0.2:5", lambda: ann)
-    keys = (b"app/a", b'"\n\\', "ü".encode(), b"\xff", b"k" * 127, b"k" * 128, b"other")
-    numbers = (1, 127, 128, 129, 255, 256, 300, 1 << 40)
+    odd = (b'"\n\\', "ü\ufffd".encode(), b"\xff", b"\xff\xff", b"k" * 128)
     puts = [
-        (encode(m.PutRequest(key, b"S3CRET")), host.headers.encode(number, 3), sender, began_s)
-        for number in numbers
-        for key in keys
-        for sender in (ann, late)
-        for began_s in (1.0, 1.0104, 2.5)
+        (key, revision, sender, began_s, encode(m.PutRequest(key, b"S3CRET")), b"")
+        for revision in (1, 1 << 40)
+        for key in (b"app", b"app/", b"app/a", b"app/b", b"app0", *odd)
+        for sender in (ann, late, Sender("bob", "10.0.0.3:5"))
+        for began_s in (1.0, 1.0, 1.0104, 2.5)
     ]
-    last_first = b"\x12\x01v\x0a\x01k"  # a client may send fields in any order
-    written_last = (
-        b"\x0a\x08harmless\x12\x01v\x0a\x06secret"  # and more than once: the last one counts
-    )
-    answer = host.headers.encode(7, 3)
-    puts += [(message, answer, ann, 1.0) for message in (last_first, written_last)]
-    assert '"key":"secret"' in AuditLines(AuditFilter()).lines_of_puts(puts[-1:], 2.0)
-    puts += [(encode(m.PutRequest(b"k")), number, ann, 1.0) for number in numbers]
     for wanted in (
         AuditFilter(),
-        AuditFilter(prefixes=(b"app/",)),
+        AuditFilter(prefixes=(b"app/", b"\xff")),
+        AuditFilter(excluded_prefixes=(b"app/", b"\xff")),
+        AuditFilter(prefixes=(b"app",), excluded_prefixes=(b"app/a",)),
         AuditFilter(users=frozenset({"ann"})),
+        AuditFilter(excluded_users=frozenset({"ann"})),
     ):
         one_by_one = [AuditLines(wanted).line(request_of_put(put, 2.0)) for put in puts]
         assert AuditLines(wanted).lines_of_puts(puts, 2.0) == "".join(one_by_one)
