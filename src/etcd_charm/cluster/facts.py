@@ -285,6 +285,8 @@ class EngineFacts:
     """An operator has stopped it and wants it to stay stopped."""
     client_url: str = ""
     """Where the running engine listens: the options may have changed since it was started."""
+    etcd_version: str = ""
+    """Of the etcd that starts next; empty for raftkv, whose versions all work together."""
     has_former_copy: bool = False
     """The data was moved to other storage, and the copy from before is still there."""
     is_homeless: bool = False
@@ -389,6 +391,8 @@ class ClusterView:
     """It has never had a key, so it may become a standby."""
     revision: int = 0
     """The highest among the members that answered."""
+    foreign_urls: frozenset[str] = frozenset()
+    """Client URLs of lost members at which another cluster answers."""
 
     @property
     def voters(self) -> tuple[MemberView, ...]:

@@ -56,7 +56,7 @@ class Admin:
         return Client([url], tls=self.tls, timeout_s=timeout_s)
 
     def look(
-        self, own_url: str, peer_urls: Sequence[str], marks: cluster_view.Marks | None = None
+        self, own_url: str, peer_urls: Sequence[str], marks: cluster_view.Marks
     ) -> ClusterView | None:
         """Return the cluster as seen now, or `None` if no member answers."""
         if not self._certificate.is_file():

@@ -105,10 +105,10 @@ class Marks:
         )
 
 
-def look(connect: Connect, urls: Sequence[str], marks: Marks | None = None) -> ClusterView | None:
+def look(connect: Connect, urls: Sequence[str], marks: Marks) -> ClusterView | None:
     """Return the cluster as seen now, or `None` if no member answers."""
     said = ask_all(urls, lambda url: _ask_member(connect, url))
-    ours = (one for url, one in said.items() if marks is None or marks.fit(url, one))
+    ours = (one for url, one in said.items() if marks.fit(url, one))
     with_list = [one for one in ours if one.members]
     if not with_list:
         return None
@@ -119,10 +119,8 @@ def look(connect: Connect, urls: Sequence[str], marks: Marks | None = None) -> C
     if best.is_current:  # the others may have been asked just before an election ended
         early = [url for url, one in said.items() if one.status and not one.status.leader_id]
         said |= ask_all(early, lambda url: _ask_member(connect, url))
-    present = {
-        url: said[url] if said[url].cluster_id in (0, best.cluster_id) else _Said()
-        for url in announced
-    }
+    foreign = {url for url in announced if said[url].cluster_id not in (0, best.cluster_id)}
+    present = {url: _Said() if url in foreign else said[url] for url in announced}
     answers = [one.status for one in present.values() if one.status is not None]
     leader = next((status.leader_id for status in answers if status.leader_id), 0)
     awake = [url for url, one in present.items() if one.status is not None]
@@ -139,6 +137,7 @@ def look(connect: Connect, urls: Sequence[str], marks: Marks | None = None) -> C
         round_trip_ms=max((present[url].round_trip_ms for url in awake), default=0),
         is_empty=bool(answers) and all(status.revision == 1 for status in answers),
         revision=max((status.revision for status in answers), default=0),
+        foreign_urls=frozenset(foreign),
         **_describe_standby(list(present.values())),
     )
 

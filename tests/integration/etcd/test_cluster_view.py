@@ -12,6 +12,7 @@ import pytest
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import ClusterView
+from etcd_charm.cluster.interfaces.consumers import list_client_pairs, list_client_urls
 from etcd_charm.workload import cluster_view, upkeep
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine.paths import Paths
@@ -26,8 +27,9 @@ BUSY_S = 1.5
 
 
 def look(cluster: Cluster) -> ClusterView:
+    marks = cluster_view.Marks(tuple(cluster.endpoints), frozenset())
     view = cluster_view.look(
-        lambda url, limit_s: Client([url], timeout_s=limit_s), cluster.endpoints
+        lambda url, limit_s: Client([url], timeout_s=limit_s), cluster.endpoints, marks
     )
     assert view is not None
     return view
@@ -97,6 +99,8 @@ def test_another_cluster_at_a_lost_members_address_is_not_taken_for_ours(tmp_pat
                 assert view is not None
                 assert (view.cluster_id, view.leader_id) == (before.cluster_id, 0)
                 assert [one.name for one in view.members if one.is_reachable] == ["m0"]
+                assert list_client_urls(view) == (own.client_url,)
+                assert list_client_pairs(view) == (f"m0={own.client_url}",)
             own.kill()
             assert cluster_view.look(connect, urls, marks) is None
 

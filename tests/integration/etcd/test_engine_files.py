@@ -23,6 +23,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import restoring, snapshots, v2_keys
 from etcd_charm.workload.certificates import KeyPair, issue_leaf, make_authority, read_client
+from etcd_charm.workload.cluster_view import Marks
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import EtcdEngine, check_programs
 from etcd_charm.workload.engines.interface import Addresses, Authorities, RestoreOptions, Wanted
@@ -111,7 +112,7 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wanted: Wanted) -> It
 
 
 def _has_quorum(admin: Admin, wanted: Wanted) -> bool:
-    view = admin.look(wanted.client_url, [])
+    view = admin.look(wanted.client_url, [], Marks((wanted.client_url,), frozenset()))
     return view is not None and view.has_quorum
 
 
@@ -290,7 +291,7 @@ def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: S
     admin, wanted = started
     with Client([wanted.client_url], tls=admin.tls) as client:
         StoppedEtcd(client, make_mark(1, ["https://standby:2379"], 1))
-    view = admin.look(wanted.client_url, [])
+    view = admin.look(wanted.client_url, [], Marks((wanted.client_url,), frozenset()))
     assert view is not None
     assert view.is_fenced
     kinds = {

@@ -11,7 +11,13 @@ from etcd_charm.cluster.facts import ClusterView, Facts, name_member
 
 def list_client_urls(view: ClusterView) -> tuple[str, ...]:
     """Return the client URLs of all voters, sorted as texts: equal on every unit."""
-    return tuple(sorted({url for voter in view.voters for url in voter.client_urls}))
+    return tuple(sorted({url for _, url in _list_endpoints(view)}))
+
+
+def _list_endpoints(view: ClusterView) -> list[tuple[str, str]]:
+    """Return names and client URLs of the voters. No client is sent to another cluster."""
+    pairs = ((voter.name, url) for voter in view.voters for url in voter.client_urls)
+    return [(name, url) for name, url in pairs if url not in view.foreign_urls]
 
 
 def list_application_urls(facts: Facts) -> tuple[str, ...]:
@@ -20,11 +26,7 @@ def list_application_urls(facts: Facts) -> tuple[str, ...]:
         return ()
     addresses = {name_member(peer.unit): peer.applications_address for peer in facts.peers}
     addresses[name_member(facts.unit)] = facts.applications_address
-    urls = {
-        _move(url, addresses.get(voter.name, ""))
-        for voter in facts.view.voters
-        for url in voter.client_urls
-    }
+    urls = {_move(url, addresses.get(name, "")) for name, url in _list_endpoints(facts.view)}
     return tuple(sorted(urls))
 
 
@@ -46,10 +48,7 @@ def list_peer_pairs(view: ClusterView) -> tuple[str, ...]:
 
 def list_client_pairs(view: ClusterView) -> tuple[str, ...]:
     """Return `name=client_url` of all voters that ever started, sorted."""
-    pairs: Iterable[str] = (
-        f"{voter.name}={url}" for voter in view.voters if voter.name for url in voter.client_urls
-    )
-    return tuple(sorted(set(pairs)))
+    return tuple(sorted({f"{name}={url}" for name, url in _list_endpoints(view) if name}))
 
 
 def list_served_ports(facts: Facts) -> frozenset[int]:

@@ -11,6 +11,7 @@ import ops
 
 from etcd_charm.cluster.facts import Facts, Rotation
 from etcd_charm.cluster.interfaces.access import ALL_KEYS, ROOT, is_on, is_reserved
+from etcd_charm.cluster.interfaces.consumers import list_client_urls
 from etcd_charm.cluster.interfaces.rotation import (
     PHASES,
     PLANES,
@@ -102,7 +103,7 @@ class CredentialActions:
             wanted.authorities.client, name, (), credentials.now(), serves=False, days=days
         )
         self._remember(leaf.certificate, role)
-        urls = sorted({url for member in facts.view.voters for url in member.client_urls})
+        urls = list_client_urls(facts.view)
         readme = README.format(
             application=self.context.charm.app.name, endpoints=",".join(urls), name=name, role=role
         )

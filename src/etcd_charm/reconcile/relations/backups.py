@@ -22,6 +22,7 @@ from etcd_charm.cluster.interfaces.buckets import (
     is_version_0,
     name_folder,
 )
+from etcd_charm.cluster.interfaces.consumers import list_client_urls
 from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
@@ -193,7 +194,7 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
             key=key,
             age_s=facts.settings.archive_age_s,
             kept=facts.settings.snapshot_retention,
-            urls=tuple(sorted(url for one in facts.view.voters for url in one.client_urls)),
+            urls=list_client_urls(facts.view),
             branch=read_branch(charm),
         ),
     )
