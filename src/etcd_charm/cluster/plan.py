@@ -42,6 +42,7 @@ from etcd_charm.cluster.members.rollout import (
     decide_turn,
     waits_for_leaver,
 )
+from etcd_charm.cluster.members.versions import hold_misfit
 from etcd_charm.cluster.steps import (
     AppWrites,
     DropFormerCopy,
@@ -88,7 +89,7 @@ def decide(facts: Facts) -> Plan:
     rebuilding = decide_rebuild(facts)
     if rebuilding is not None:
         return replace(rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.turn_done)
-    plan = _decide_engine(facts)
+    plan = hold_misfit(facts, _decide_engine(facts))
     plan = _add_restart(facts, plan)
     plan = _add_chores(facts, plan)
     plan, access = _add_access(facts, plan)
@@ -157,8 +158,11 @@ def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
 
     It comes back as they do while a member is away: no event follows what it records itself.
     """
-    if not facts.is_leader or facts.view is None:
+    if not facts.is_leader or (facts.view is None and not facts.has_shown_members):
         return plan
+    if facts.view is None:  # members that come back change no databag
+        reason = f"no member answers; {facts.unit}: {plan.blocked or PAUSED}"
+        return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, WATCH_S))
     if facts.view.has_quorum and not plan.steps:
         chores = decide_for_others(facts, facts.view)
         plan = replace(plan, steps=chores.steps, absent_since_s=chores.absent_since_s)

@@ -268,6 +268,7 @@ class LocalWorkload(Workload):
             is_locked=is_ready and self._admin.is_locked(memory.serving_url),
             is_paused=memory.paused,
             client_url=memory.serving_url,
+            etcd_version=self.read_version("etcd") if memory.engine == "etcd" else "",
             has_former_copy=bool(memory.former_home),
             is_homeless=not memory.home,
             outlived=self._data.read_outlived(storage),

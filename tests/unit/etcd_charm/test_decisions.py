@@ -19,7 +19,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave, is_removal_known
 from etcd_charm.cluster.members.membership import GHOST_ABSENCE_S, find_ghosts
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, Report, describe
+from etcd_charm.cluster.status import Level, Report, describe, describe_app
 from etcd_charm.cluster.steps import (
     AddLearner,
     FoundCluster,
@@ -115,6 +115,15 @@ def test_a_leader_that_runs_no_member_removes_a_lost_one(engine, address):
         known, absent_since_s=decide(known).absent_since_s, now_s=known.now_s + GHOST_ABSENCE_S
     )
     assert decide(later).steps == (RemoveMember(lost.member_id, "its unit is gone"),)
+
+
+def test_a_paused_leader_looks_again_while_no_other_member_answers():
+    paused = EngineFacts(data=DataState.OURS, is_paused=True)
+    known = facts(1, 2, engine=paused, is_leader=True)
+    plan = decide(known)
+    assert plan.waiting.woken_by is WokenBy.TIMER
+    assert "no member answers" in describe_app(known, plan).message
+    assert decide(facts(engine=paused, is_leader=True)).waiting.woken_by is WokenBy.OPERATOR
 
 
 def test_data_of_another_cluster_is_set_aside_by_a_joiner():

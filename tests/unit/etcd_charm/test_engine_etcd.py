@@ -14,13 +14,13 @@ from cryptography.x509 import load_der_x509_crl, load_pem_x509_crl
 from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.members.versions import parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import (
     EtcdEngine,
     check_machine,
-    parse_version,
     unpack_programs,
 )
 from etcd_charm.workload.engines.interface import REVISION_MARGIN, RestoreOrder, Supplies
@@ -125,7 +125,7 @@ def releases(paths, tmp_path, monkeypatch):
     monkeypatch.setattr(http.client.HTTPConnection, "request", lambda *_: None)
     monkeypatch.setattr(http.client.HTTPConnection, "getresponse", lambda _: made.answer())
     monkeypatch.setattr(Admin, "read_lists", lambda _, urls: dict.fromkeys(urls, made.members))
-    MemoryFile(paths.memory).change(serving_url="http://127.0.0.1:2379")
+    MemoryFile(paths.memory).change(serving_url="http://127.0.0.1:2379", home="/srv/x")
     made.attach("3.5.1")
     made.cluster = "3.5.0"
     return made
@@ -146,6 +146,16 @@ def test_the_next_etcd_is_taken_back_until_the_cluster_has_its_version(releases,
     assert releases.attach("3.6.2") == "3.6.2"
     releases.cluster = said
     assert releases.attach("3.5.1") == "3.5.1"
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.7.4"])
+def test_a_stopped_member_refuses_it_too_until_its_data_goes_aside(releases, paths, version):
+    releases.attach("3.5.1")  # any hook while it runs
+    releases.cluster = ""
+    with pytest.raises(NeedsOperator, match=r"only to 3\.5 or 3\.6"):
+        releases.attach(version)
+    MemoryFile(paths.memory).change(home="")
+    assert releases.attach(version) == version
 
 
 def test_a_sole_member_skips_versions_and_goes_back_to_none(releases):

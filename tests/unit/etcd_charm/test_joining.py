@@ -77,3 +77,26 @@ def test_the_only_voter_connects_anew_after_its_move():
     beside = facts(1, view=view(mover, member(1, **NEVER_RAN)))
     assert decide(beside).steps == (move, RestartMember("c1"))
     assert decide(facts(view=view(mover))).steps == (move,)
+
+
+@pytest.mark.parametrize("data", [DataState.NEW, DataState.OURS])
+@pytest.mark.parametrize(
+    ("version", "fits"),
+    [("3.4.23", False), ("3.5.0", True), ("3.6.2", True), ("3.7.4", False), ("", True)],
+)
+def test_a_new_unit_starts_only_an_etcd_that_fits_the_cluster(data, version, fits):
+    """Data that came with its storage starts only where the quorum is missing."""
+    members = view(member(1), member(2), version="3.5.9", has_quorum=data is DataState.NEW)
+    engine = EngineFacts(data=data, is_homeless=True, etcd_version=version)
+    plan = decide(facts(1, 2, view=members, engine=engine))
+    assert bool(plan.steps) is fits
+    assert fits or "only to 3.5 or 3.6: run juju attach-resource" in plan.blocked
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+@pytest.mark.parametrize(("version", "fits"), [("3.4.23", True), ("3.7.4", False)])
+def test_only_a_sole_member_starts_again_with_an_etcd_that_skips(is_running, version, fits):
+    engine = EngineFacts(is_running=is_running, data=DataState.OURS, etcd_version=version)
+    members = view(member(0), member(1), version="3.5.9")
+    assert bool(decide(facts(1, view=members, engine=engine, turn=Turn(ME, 1))).steps) is fits
+    assert decide(facts(view=view(member(0), version="3.5.9"), engine=engine)).steps

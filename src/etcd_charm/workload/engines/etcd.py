@@ -21,6 +21,7 @@ from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
+from etcd_charm.cluster.members.versions import find_misfit, parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.damage import demand_whole
@@ -43,7 +44,6 @@ UTILITY_VERSION: Final = (3, 6)
 """From here on etcdctl restores no snapshots."""
 KEPT_VERSIONS: Final = 2
 CLUSTER_VERSION_FILE: Final = "cluster-version"
-"""Is there while an etcd is refused for its version."""
 RESTORE_TIMEOUT_S: Final = 1800.0
 VERSION_TIMEOUT_S: Final = 5.0
 _MACHINES: Final = {"x86_64": 62, "aarch64": 183, "ppc64le": 21, "s390x": 22, "riscv64": 243}
@@ -100,37 +100,44 @@ class EtcdEngine(Engine):
         else:
             target = self._install_packages(supplies.application)
         version = str(json.loads((target / "complete").read_text())["version"])
-        if self.mark.is_file() and self._current.resolve() != target.resolve():
-            self._demand_step(version, supplies.application)
+        cluster = self._keep_cluster_version(version)
+        if cluster and self.mark.is_file() and self._current.resolve() != target.resolve():
+            self._demand_step(cluster, version, supplies.application)
         self._switch(target)
         return version
 
-    def _demand_step(self, version: str, application: str) -> None:
-        """Refuse what etcd does not allow: another minor version than the cluster's, or the next.
+    def _keep_cluster_version(self, wanted: str) -> str:
+        """Return the cluster's version as this unit's member said it last; empty without a member.
 
-        An older etcd does not start on the data, and one that skips a version makes the other members
-        panic. The cluster's version stays the former one until all members have the next, so a rollout
-        can be taken back. What the member said last holds while it restarts. Its present minor version
-        is always allowed, and a sole member may take any later one.
+        That holds while the member is stopped: the cluster goes on only with all members. The member is
+        asked only while a change of the minor version is wanted or under way.
+        """
+        note = self._paths.etcd_versions / CLUSTER_VERSION_FILE
+        if not MemoryFile(self._paths.memory).load().home:
+            note.unlink(missing_ok=True)
+            return ""
+        noted = note.read_text() if note.is_file() else ""
+        if parse_version(noted) == parse_version(wanted) == self._read_version():
+            return noted
+        if said := self._ask_cluster_version():
+            with contextlib.suppress(OSError):  # a full disk: the next hook asks again
+                host.write_file(note, said, mode=0o644)
+        return said or noted
+
+    def _demand_step(self, cluster: str, version: str, application: str) -> None:
+        """Refuse an etcd that does not fit the cluster.
+
+        The cluster's version stays the former one until all members have the next, so a rollout can be
+        taken back. The present minor version is always allowed, and a sole member may take any later one.
 
         Raises:
             NeedsOperator: names the versions that will do.
         """
-        if parse_version(version) == self._read_version():
+        wanted, misfit = parse_version(version), find_misfit(cluster, version, application)
+        if not misfit or wanted == self._read_version():
             return
-        note = self._paths.etcd_versions / CLUSTER_VERSION_FILE
-        if said := self._ask_cluster_version():
-            host.write_file(note, said, mode=0o644)
-        if not note.is_file():
-            return
-        major, minor = parse_version(note.read_text())
-        wanted = parse_version(version)
-        is_step = wanted in ((major, minor), (major, minor + 1))
-        if not (is_step or (wanted > (major, minor) and self._is_alone())):
-            raise NeedsOperator(
-                f"the cluster has version {major}.{minor} and cannot go to etcd {version}, only to "
-                f"{major}.{minor} or {major}.{minor + 1}: {_say_attach(application, 'etcd')}"
-            )
+        if wanted < parse_version(cluster) or not self._is_alone():
+            raise NeedsOperator(misfit)
 
     def _is_alone(self) -> bool:
         """Whether this member answers, and lists no other."""
@@ -232,7 +239,6 @@ class EtcdEngine(Engine):
             fresh.symlink_to(target.name)
             fresh.replace(self._current)
             (target / "complete").touch()
-        (versions / CLUSTER_VERSION_FILE).unlink(missing_ok=True)
         for name in PROGRAMS[1:]:
             link = self._paths.commands / name
             if not link.is_symlink() and not link.exists() and (target / "bin" / name).exists():
@@ -410,11 +416,3 @@ def check_programs(directory: Path) -> str:
             least = ".".join(map(str, LEAST_VERSION))
             raise NeedsOperator(f"{name} is {version}, and {least} is the least that will do")
     return found[1]
-
-
-def parse_version(text: str) -> tuple[int, int]:
-    """Return major and minor of a version."""
-    with contextlib.suppress(ValueError):
-        major, minor = text.split(".")[:2]
-        return int(major), int(minor)
-    return 0, 0

@@ -1,0 +1,49 @@
+"""Which etcd may run in a cluster: its minor version, or the next.
+
+An older etcd does not start there. One that skips a version writes an entry at which the other members
+panic, also after each restart. A unit whose member has told it the cluster's version installs no such
+program (`workload.engines.etcd`). Any other unit does, and is kept from starting it here.
+"""
+
+import contextlib
+from dataclasses import replace
+
+from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.members.rollout import is_alone
+from etcd_charm.cluster.steps import Plan, StartJoiner, StartMember
+
+
+def parse_version(text: str) -> tuple[int, int]:
+    """Return major and minor of a version."""
+    with contextlib.suppress(ValueError):
+        major, minor = text.split(".")[:2]
+        return int(major), int(minor)
+    return 0, 0
+
+
+def find_misfit(cluster: str, version: str, application: str) -> str:
+    """Return why an etcd cannot run in a cluster, and what to type; empty if it can."""
+    major, minor = parse_version(cluster)
+    if parse_version(version) in ((major, minor), (major, minor + 1)):
+        return ""
+    return (
+        f"the cluster has version {major}.{minor} and cannot go to etcd {version}, only to "
+        f"{major}.{minor} or {major}.{minor + 1}: run juju attach-resource {application} etcd=./etcd"
+    )
+
+
+def hold_misfit(facts: Facts, plan: Plan) -> Plan:
+    """Block a plan that starts an etcd which does not fit the other members, or that lets it restart.
+
+    A member that has run may be older than all others: the cluster's version waits for it.
+    """
+    view, engine = facts.view, facts.engine
+    if view is None or not (view.version and engine.etcd_version) or is_alone(facts):
+        return plan
+    if plan.steps and not {StartJoiner(), StartMember()}.intersection(plan.steps):
+        return plan
+    is_first = engine.is_homeless or StartJoiner() in plan.steps
+    if not is_first and parse_version(engine.etcd_version) < parse_version(view.version):
+        return plan
+    misfit = find_misfit(view.version, engine.etcd_version, facts.unit.partition("/")[0])
+    return replace(plan, steps=(), waiting=None, blocked=misfit) if misfit else plan
