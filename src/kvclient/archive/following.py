@@ -12,6 +12,7 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, change_of, lease_of, revision_of, rows_of
+from etcdwire.protobuf import decode
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
@@ -67,19 +68,33 @@ class RowCursor(Cursor):
     """What the last answer had."""
     endpoint = ""
     """Where answers come from."""
+    _is_new_stream = False
 
     def __init__(self, collector: Collector) -> None:
         super().__init__(ALL_KEYS, ALL_KEYS, collector.next_revision)
         self._newest = collector.newest
         self.demand_cluster = collector.demand_cluster
 
+    def request(self) -> bytes:
+        """The message that opens the watch, each time at whoever has one of the addresses now."""
+        self._is_new_stream = True
+        return super().request()
+
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
         """One message of the stream; an answer stands for ``taken``.
 
         Raises:
             DivergedError: the cluster has another history.
+            ArchiveError: it is another cluster.
         """
         self.endpoint = endpoint
+        if self._is_new_stream:
+            header = decode(m.WatchResponse, body).header
+            if (
+                header is not None and header.cluster_id
+            ):  # etcd's gRPC proxy may name none at first
+                self.demand_cluster(header.cluster_id)
+                self._is_new_stream = False
         found = None if self._fragments else read_rows(body)
         if found is not None:
             return m.WatchResponse() if self.take_rows(*found) else None

@@ -66,6 +66,24 @@ def test_histories_are_compared_however_an_answer_is_cut(cuts: tuple[int, ...]) 
         take_in_fragments(RowCursor(collector), [last[0], put(b"other", 5), *later], cuts)
 
 
+@pytest.mark.parametrize(
+    "answer",
+    [
+        m.WatchResponse(m.ResponseHeader(2), created=True),
+        m.WatchResponse(m.ResponseHeader(2), events=[put(b"other", 6)]),
+        m.WatchResponse(m.ResponseHeader(2), canceled=True, compact_revision=9),
+    ],
+)
+def test_a_watch_that_resumes_at_another_cluster_takes_nothing(answer: m.WatchResponse) -> None:
+    cursor = RowCursor(Collector(6, cluster_id=1))
+    for cluster_id in (1, 0):
+        cursor.request()
+        cursor.take(encode(m.WatchResponse(m.ResponseHeader(cluster_id), created=True)))
+    with pytest.raises(ArchiveError, match="is of cluster 1, and 2 answers"):
+        cursor.take(encode(answer))
+    assert cursor.next_revision == 6
+
+
 def test_a_revision_whose_deletions_were_compacted_is_the_same() -> None:
     """An etcd before 3.4.34 and 3.5.16 has only the other changes of the compacted revision."""
     last = [m.Event(1, m.KeyValue(b"a", mod_revision=5)), put(b"b", 5)]
