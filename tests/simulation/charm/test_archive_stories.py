@@ -317,6 +317,16 @@ class Story:
         if self.is_clock_right:
             assert self.restore_to(Point(self.second)) == self.had[self.second]
 
+    def check_copy(self) -> None:
+        """All objects get the time of a copy. Times stay right, and a named snapshot stays of use."""
+        self.second += -self.second % 4
+        self.check_present()
+        self.store.made = dict.fromkeys(self.store.made, format_time(self.second + 9))
+        for _ in range(POINTS * 4):
+            self.check_point(self.draw_point())
+        if self.is_clock_right:
+            assert self.restore_to(Point(self.second)) == self.had[self.second]
+
     def draw_point(self) -> Point:
         """Times are asked for only where the clocks were right."""
         second = self.rng.choice((0, self.rng.choice(list(self.had)))) * self.is_clock_right
@@ -369,6 +379,7 @@ def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path
             story.check_loss(found, tmp_path / f"lost-{number}")
         story.check_key(found)
     story.check_present()
+    story.check_copy()
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -128,9 +128,11 @@ def _describe(archive: "ArchiveStore", found: list[Restorable]) -> list[str]:
 def _describe_part(archive: "ArchiveStore", one: Restorable, rest: str) -> str:
     end = archive.read_end(one)
     how = f", from before a {one.reuse}: revision= needs id={one.base.snapshot_id}"
+    until = format_time(end.last_second)
+    since = one.base.made_at if one.base.made_at <= until else one.base.named_at
     return (
-        f"{one.base.made_at} (revision {one.base.last_revision}) to "
-        f"{format_time(end.last_second)} (revision {end.last}){rest}{how if one.reuse else ''}"
+        f"{since} (revision {one.base.last_revision}) to "
+        f"{until} (revision {end.last}){rest}{how if one.reuse else ''}"
     )
 
 

@@ -15,6 +15,7 @@ from itertools import zip_longest
 from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.interfaces.buckets import SNAPSHOT_PREFIX, is_dated
 from etcd_charm.cluster.interfaces.histories import list_shared, parse_history
 from etcdwire.changes.segments import Span
 from etcdwire.data_classes import frozen
@@ -61,11 +62,19 @@ class Base:
 
     snapshot_id: str
     made_at: str
+    """When the bucket got it: in a copied one, that is long after it was taken."""
     revision: int
     last_revision: int
     """It was taken at one of these or between them."""
     history: str
     """In which it was taken."""
+
+    @property
+    def named_at(self) -> str:
+        """When it was begun by its unit's clock, if its name still says so; else `made_at`."""
+        name = self.snapshot_id.rpartition("/")[2]
+        day, _, clock = name.removeprefix(SNAPSHOT_PREFIX).rpartition("-")
+        return f"{day} {':'.join(clock.split('.')[:3])} UTC" if is_dated(name) else self.made_at
 
     def is_part_of(self, history: str, known: Collection[str]) -> bool:
         """Whether a history has all its changes."""
@@ -158,7 +167,10 @@ def list_candidates(continued: Sequence[Restorable], point: Point) -> list[Resto
                 f"the bucket has no changes from {point.snapshot_id} to there: {SEE_RESTORABLE}"
             )
         return (reaching or named[-1:])[:1]
+    later = [one for one in found if not one.base.is_before(point)]
     found = [one for one in found if one.base.is_before(point)]
+    if not revision:  # a name is only a hint, which the times of the changes have to bear out
+        found += [one for one in later if one.base.named_at < format_time(second)]
     if certain := [one for one in found if not (revision and one.needs_id(second))]:
         return certain
     if former := next((one for one in found if revision <= one.last_revision), None):
