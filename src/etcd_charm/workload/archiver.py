@@ -33,6 +33,7 @@ from etcd_charm.workload.archives.choice import Present, Restorable
 from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order, read_report
 from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups.object_store import ObjectStore
+from etcd_charm.workload.cluster_view import ask_all
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import schedule_wake
 from etcd_charm.workload.machine import charm_metrics, host
@@ -68,6 +69,8 @@ CARE_S: Final = 3600.0
 LACKING_S: Final = 60.0
 """Between two looks for a snapshot while there is none."""
 WAKE_S: Final = 5
+ANSWER_S: Final = 1.0
+"""For a member to say whose it is. One that is down delays the beginning by as much."""
 
 
 class Archiver:
@@ -292,7 +295,7 @@ class Archiver:
     def _follow_on(self) -> None:
         while not self._is_over.is_set() and not self._has_ended:
             try:
-                with Client(self._order.urls, tls=self._tls) as client:
+                with Client(self._list_urls(), tls=self._tls) as client:
                     self._collect(client)
             except DivergedError as error:
                 self._end_branch(str(error).removesuffix(f": {REMEDY}"))
@@ -303,9 +306,23 @@ class Archiver:
                 self._is_over.wait(PAUSE_S)
         self._is_over.wait()
 
+    def _list_urls(self) -> list[str]:
+        """Those of the order at which no other cluster answers; all, if that leaves none."""
+        strangers = ask_all(self._order.urls, self._is_stranger)
+        return [url for url in strangers if not strangers[url]] or list(strangers)
+
+    def _is_stranger(self, url: str) -> bool:
+        try:
+            with Client([url], tls=self._tls, timeout_s=ANSWER_S) as client:
+                return self._order.cluster_id not in (0, client.status().cluster_id)
+        except KvClientError as error:
+            return isinstance(error, RequestError)  # it has users of its own
+
     def _collect(self, client: Client) -> None:
         """Take changes until they end. A cluster that has retired is asked for its last ones once."""
         cluster_id, look, retirement = look_at_any(client)
+        if self._order.cluster_id not in (0, cluster_id):
+            raise ArchiveError(f"another cluster, {cluster_id:x}, answers at a member's address")
         if retirement is not None and look.revision == self._retired_at:
             raise retirement
         self._following = self._begin(client, cluster_id, look)

@@ -59,6 +59,7 @@ class Unit:
         self.until_s = 0
         """What it shows to Prometheus."""
         self.branch = ""
+        self.cluster_id = 0
         self.has_woken = threading.Event()
 
     def show(self, until_s: int) -> None:
@@ -67,7 +68,9 @@ class Unit:
     @contextmanager
     def run(self, *, collects: bool = True) -> Iterator[threading.Thread]:
         bucket = Bucket("backups", "a", "s")
-        order = Archiving(bucket, "app", "", 1, 2, self._urls, collects, self.branch)
+        order = Archiving(
+            bucket, "app", "", 1, 2, self._urls, collects, self.branch, self.cluster_id
+        )
         home = Paths(charm=self.home, root=self.home)
         made = Archiver(order, self.archive, self.home, Admin(home), self.show, self.has_woken.set)
         thread = threading.Thread(target=made.run)
@@ -316,6 +319,23 @@ def test_a_restored_cluster_begins_an_archive_of_its_own(tmp_path: Path) -> None
             wait_for(lambda: '"problem": ""' in unit.report(), 5, "that is no problem any more")
             revision = client.put("k", "1")
             wait_for(has_revision(unit.archive, present, revision), 10, "it is in the bucket, too")
+
+
+def test_another_cluster_at_the_address_of_a_member_is_left_out(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    store = FakeStore()
+    with Cluster("raftkv", tmp_path) as other, cluster.client() as client:
+        unit = Unit(other, tmp_path / "unit", store)
+        unit.cluster_id = own = read_cluster_id(client)
+        with unit.run():
+            wait_for(lambda: "another cluster" in unit.report(), 20, "it is refused")
+        unit._urls += tuple(cluster.endpoints)
+        with unit.run():
+            wait_for(lambda: unit.until_s, 20, "it follows")
+            revision = client.put("k", "1")
+            wait_for(has_revision(unit.archive, own, revision), 20, "it is in the bucket")
+    assert [folder.name for folder in unit.home.glob("changes/*")] == [f"{own:x}"]
 
 
 def test_a_cluster_that_lost_changes_begins_an_archive_of_its_own(

@@ -1,5 +1,6 @@
 """Archived changes: who archives, what the bucket then has, and the way back to a time."""
 
+import json
 import os
 import shutil
 import sys
@@ -89,6 +90,7 @@ def test_the_leader_archives_and_one_from_before_brings_the_rest(bench):
     assert b.engine.archiving is not None
     assert b.engine.archiving.folder == name_own_folder(state)
     assert b.engine.archiving.urls
+    assert b.engine.archiving.cluster_id == b.engine.cluster.cluster_id
     assert (b.engine.archiving.age_s, b.engine.archiving.collects) == (10, True)
     state = b.run(b.context.on.update_status(), replace(state, leader=False))
     assert not b.engine.archiving.collects
@@ -98,6 +100,18 @@ def test_the_leader_archives_and_one_from_before_brings_the_rest(bench):
 
 
 ORDER = Archiving(Bucket("b", "a", "s"), "app", "", 10, 7, ("https://10.0.0.1:2379",))
+
+
+def test_this_charm_and_that_of_47ef7f0_read_each_others_orders(tmp_path, monkeypatch):
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    monkeypatch.setattr(host, "run_program", note_commands(paths, "multi-user.target")[1])
+    order, file = replace(ORDER, branch="b", cluster_id=7), paths.archive / service.ORDER
+    service.keep(paths, "etcd/0", order)
+    assert service.read_order(file) == order
+    written = json.loads(file.read_text())
+    assert {*written} == {"bucket", "folder", "key", "age_s", "kept", "urls", "collects", "reads"}
+    file.write_text(json.dumps(written | {"reads": "a hash"}))
+    assert service.read_order(file) == ORDER
 
 
 @pytest.mark.parametrize("last", ["daemon-reload", "enable", "restart"])
@@ -921,6 +935,16 @@ def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(benc
     assert name_segment(1, 10) in b.engine.replayed[0]
     with pytest.raises(testing.ActionFailed, match="is from before that"):
         act(b, state, "restore", time=when, id=snapshot_id)
+
+
+def test_a_copied_bucket_goes_back_to_times_before_the_copy(bench, store):
+    b, state = related(bench)
+    b.engine.store = place_in(state, store)
+    b.engine.store.made = dict.fromkeys(b.engine.store.places, format_time(NOON + 86_400))
+    assert act(b, state, "list-snapshots")["restorable"].startswith("2026-01-02 00:00:01 UTC")
+    act(b, state, "restore", time=(when := format_time(NOON + 15)))
+    assert b.engine.replayed[1] == [f"--to-time={when}"]
+    assert name_segment(1, 10) in b.engine.replayed[0], "the later one's name is too early"
 
 
 def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):

@@ -196,6 +196,7 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
             kept=facts.settings.snapshot_retention,
             urls=list_client_urls(facts.view),
             branch=read_branch(charm),
+            cluster_id=facts.view.cluster_id or int(facts.cluster_id or "0", 16),
         ),
     )
 

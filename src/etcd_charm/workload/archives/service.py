@@ -28,6 +28,8 @@ from etcdwire.changes.segments import SUFFIX
 
 SERVICE: Final = "etcd-archive"
 ORDER: Final = "order.json"
+LATER_FIELDS: Final = ("branch", "cluster_id")
+"""They stand in the order's `reads`: after a rollback, an earlier charm fails on any other new key."""
 REPORT: Final = "report.json"
 SPOOL: Final = "changes"
 """A folder for each history."""
@@ -41,7 +43,8 @@ def read_order(path: Path) -> Archiving:
     found = json.loads(path.read_text())
     bucket = found["bucket"]
     bucket["headers"] = tuple(tuple(header) for header in bucket["headers"])
-    found.pop("reads")
+    if isinstance(reads := found.pop("reads"), dict):
+        found |= {name: reads[name] for name in LATER_FIELDS if name in reads}
     return Archiving(**{**found, "bucket": Bucket(**bucket), "urls": tuple(found["urls"])})
 
 
@@ -68,7 +71,9 @@ def judge_report(paths: Paths, now_s: int) -> ArchiveReport:
 
 def keep(paths: Paths, unit: str, wanted: Archiving) -> None:
     """Have the service do what is wanted; it restarts when that, its certificate or its code changes."""
-    order = json.dumps(asdict(wanted) | {"reads": _hash_files(paths)})
+    fields = asdict(wanted)
+    later = {name: fields.pop(name) for name in LATER_FIELDS}
+    order = json.dumps(fields | {"reads": {"files": _hash_files(paths), **later}})
     file, text = paths.find_unit_file(SERVICE), _render(paths, unit, collects=wanted.collects)
     host.ensure_directory(paths.archive, mode=0o700)
 

@@ -327,6 +327,8 @@ class Archiving:
     """Whether it takes new changes, or only brings those that it has into the bucket."""
     branch: str = ""
     """Of the cluster's history; see `cluster.interfaces.histories`."""
+    cluster_id: int = 0
+    """Another cluster may get the address of a lost member. 0 for whichever answers."""
 
 
 @frozen
