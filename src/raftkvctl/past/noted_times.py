@@ -95,7 +95,8 @@ def find_agreed(members: Sequence[MemberTimes], second: int) -> int:
     Raises:
         ArchiveError: none does, or clocks differ.
     """
-    member = next((one for one in members if one.guess_revision(second)), members[0])
+    oldest = min(members, key=lambda one: one.moments[0].revision)  # it says best why none knows
+    member = next((one for one in members if one.guess_revision(second)), oldest)
     revision = member.find_revision(second)
     for other in members:
         differs = abs(other.ahead_s - member.ahead_s) > SKEW_S
@@ -109,7 +110,11 @@ def find_agreed(members: Sequence[MemberTimes], second: int) -> int:
 
 
 class NotedTimes:
-    """What the members of a cluster know together."""
+    """What the members of a cluster know together.
+
+    The first one that knows counts, both ways: a time that was shown leads back to its revision, also
+    where clocks differ a little.
+    """
 
     def __init__(self, options: Options, client: Client) -> None:
         """Ask the member that answers; the others are asked when it does not know."""
@@ -132,7 +137,6 @@ class NotedTimes:
             ):
                 found = _ask(other)
                 self._members += [found] if found else []
-        self._members.sort(key=lambda member: member.moments[0].revision)
 
     def find_moment(self, revision: int) -> Moment | None:
         """When a revision was made: from who knows it, or else the earliest that it was there."""
@@ -140,7 +144,7 @@ class NotedTimes:
         if not self._is_complete and any(one.is_late for one in found):
             self._ask_others()
             found = self._find_moments(revision)
-        return min(found, key=attrgetter("is_late", "second"), default=None)
+        return next((one for one in found if not one.is_late), min(found, default=None))
 
     def _find_moments(self, revision: int) -> list[Moment]:
         found = (member.find_moment(revision) for member in self._members)
@@ -154,7 +158,7 @@ class NotedTimes:
         """
         if not self._is_complete:
             self._ask_others()
-        if self._members:  # first who has noted times for longest
+        if self._members:
             return find_agreed(self._members, second)
         raise ArchiveError(
             "this server does not note when revisions were made: name a revision, or with "

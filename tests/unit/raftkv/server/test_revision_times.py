@@ -13,10 +13,13 @@ import pytest
 
 from etcdwire.changes.segments import Moment
 from etcdwire.changes.times import SLOT_BYTES, pack_moment, unpack_moments
+from kvclient import ClientTLS
 from kvclient.archive import ArchiveError
 from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.server.samples.times import RECENT, SLOTS, RevisionTimes
-from raftkvctl.past.noted_times import SKEW_S, MemberTimes, find_agreed
+from raftkvctl.options import Options
+from raftkvctl.past import noted_times
+from raftkvctl.past.noted_times import SKEW_S, MemberTimes, NotedTimes, find_agreed
 
 NOON = 1_800_000_000
 
@@ -274,6 +277,25 @@ def test_no_wrong_clock_decides_while_the_others_come_and_go(seed: int, tmp_path
         with contextlib.suppress(ArchiveError):
             found = find_agreed(known, NOON + second)
             assert revisions[second - SKEW_S] <= found <= revisions[second + SKEW_S]
+
+
+@pytest.mark.parametrize("ahead_s", range(1 - SKEW_S, SKEW_S))
+def test_a_time_that_was_shown_leads_back_to_before_its_change(
+    ahead_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The member that answers has joined later, and its clock differs a little."""
+    founder = MemberTimes("m1", 1, [Moment(NOON + n, n, n == 1) for n in range(1, 60)])
+    joiner = MemberTimes("m2", 2, [Moment(NOON + ahead_s + n, n, n == 20) for n in range(20, 60)])
+    listed = SimpleNamespace(member_id=1, client_urls=["url"])
+    client: Any = SimpleNamespace(member_list=lambda **_: [listed])
+    monkeypatch.setattr(noted_times, "connect_member", lambda *_: contextlib.nullcontext())
+    monkeypatch.setattr(noted_times, "_ask", lambda one: joiner if one is client else founder)
+    options = Options((), ClientTLS(), 1, "simple", use_hex=False)
+    shown = NotedTimes(options, client)
+    for revision in (30, 10, 40):
+        moment = shown.find_moment(revision)
+        assert moment is not None
+        assert NotedTimes(options, client).find_revision(moment.second) == revision - 1
 
 
 def test_a_clock_before_1970_notes_its_beginning() -> None:
