@@ -298,9 +298,26 @@ def _correct_wrong(samples: list[MemberSample], ahead_ms: int, now_ms: int) -> N
         was_right = any(sample.clock_jump_ms for sample in samples)
     else:
         was_right = away_ms >= 0 and not 0 <= away_ms + ahead_ms < away_ms
-    for sample in present if was_right else samples:
+    since_set = _list_since_set(samples, ahead_ms, now_ms)
+    is_restarted = since_set and not any(one.clock_jump_ms for one in present)
+    for sample in since_set if is_restarted else present if was_right else samples:
         sample.ended_ms -= ahead_ms
     samples.sort(key=_ENDED)
+
+
+def _list_since_set(samples: list[MemberSample], ahead_ms: int, now_ms: int) -> list[MemberSample]:
+    """Those since the clock was set, also of later runs; none unless it was set once, by its error."""
+    jumps = [one for one in samples if abs(one.clock_jump_ms) >= WRONG_CLOCK_MS]
+    if len(jumps) != 1 or abs(jumps[0].clock_jump_ms - ahead_ms) >= WRONG_CLOCK_MS:
+        return []
+    (jump,) = jumps
+    began_ms = jump.ended_ms - jump.clock_jump_ms - jump.uptime_ms
+    return [
+        one
+        for one in samples
+        if jump.ended_ms <= one.ended_ms <= now_ms + ahead_ms + GAP_MS
+        and abs(one.ended_ms - one.uptime_ms - began_ms) >= SAME_START_MS
+    ]
 
 
 def _split_present(

@@ -237,7 +237,7 @@ def test_who_was_set_keeps_the_times_of_its_samples() -> None:
     assert members[0].samples == cluster(clock_jump_ms=-120_000)[0].samples
 
 
-@pytest.mark.parametrize("how", ["set", "started so", "always"])
+@pytest.mark.parametrize("how", ["set", "set, then started", "started so", "always"])
 @pytest.mark.parametrize("ahead_s", [-900_000, -3600, -62, 62, 3600, 900_000])
 def test_a_clock_that_is_wrong_now_hides_nothing_that_happened(ahead_s: int, how: str) -> None:
     """Else the others blame the network for a pause, and a restart takes as long as the error."""
@@ -248,7 +248,8 @@ def test_a_clock_that_is_wrong_now_hides_nothing_that_happened(ahead_s: int, how
             sample.clock_jump_ms = ahead_s * 1000 * (how == "set" and number == 1)
             if how != "set":
                 sample.uptime_ms = number * STEP_MS
-        for sample in members[0].samples[0 if how == "always" else 20 :]:
+        members[0].samples[15].clock_jump_ms = ahead_s * 1000 * (how == "set, then started")
+        for sample in members[0].samples[{"always": 0, "set, then started": 15}.get(how, 20) :]:
             sample.ended_ms += error_ms
         members[0].samples.sort(key=lambda one: one.ended_ms)
         members[0].ahead_ms, members[1].ahead_ms, members[2].ahead_ms = error_ms, 0, 0
