@@ -6,6 +6,7 @@ Replay one story with CHARM_SEED=n; CHARM_SEEDS=n tells more of them.
 import itertools
 import os
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
@@ -164,6 +165,34 @@ def test_a_rebuild_does_not_wait_for_a_machine_that_boots() -> None:
         add_slow_machine(world, operator, GATHER_S)
         serving = [cluster for cluster in world.clusters if cluster.accepts_writes()]
         assert serving, explain(seed, world)
+
+
+def test_a_rebuild_lets_no_unit_leave_with_the_only_log() -> None:
+    """The survivors are replaced by a new unit, before the rebuild or at any moment of it."""
+    for seed in range(48):
+        world = World(seed, leader_hears_itself=False, announces_departures=seed % 2 == 0)
+        world.faults = False
+        operator = Operator(world)
+        for _ in range(world.rng.choice([2, 3, 5])):
+            world.add_unit()
+        settle(world)
+        world.write()
+        while world.clusters[-1].has_quorum():
+            world.kill_unit(world.rng.choice(world.staying))
+        survivors, new = world.staying, world.add_unit()
+        while seed % 3 and world.leader != new.name:
+            world.move_leadership()
+        live(world, operator, 40)
+        commands = [world.rebuild, *(partial(world.remove_unit, unit) for unit in survivors)]
+        for command in world.rng.sample(commands, len(commands)):
+            command()
+            live(world, operator, world.rng.choice([0, 3, 8, 20]))
+        if world.leader == new.name:
+            settle(world)
+            assert is_converged(world), explain(seed, world)
+        live(world, operator, 300)
+        assert world.app.rebuild is None, explain(seed, world)
+        assert not world.list_lost(), explain(seed, world)
 
 
 def test_whoever_comes_after_the_only_member_is_told_that_a_snapshot_helps() -> None:

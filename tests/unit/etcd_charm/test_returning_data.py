@@ -334,3 +334,8 @@ def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():
     staying = known.units_alive - {known.unit}
     known = dataclasses.replace(known, engine=engine, is_dying=True, units_alive=staying)
     assert decide_leave(known).farewell is Farewell.STOP
+
+
+def test_a_leader_that_leaves_with_data_begins_no_rebuild():
+    assert "fetch a snapshot" in find_obstacle(facts(1, is_dying=True))
+    assert not find_obstacle(facts(1, is_dying=True, engine=EngineFacts()))

@@ -97,7 +97,11 @@ def must_take_part(facts: Facts) -> bool:
         if facts.restore.unit == facts.unit:
             return True
         return not facts.is_leader and facts.engine.data is DataState.OURS
-    return facts.rebuild is not None and facts.rebuild.unit == facts.unit
+    if facts.rebuild is None:
+        return False
+    if facts.rebuild.unit:
+        return facts.rebuild.unit == facts.unit
+    return facts.engine.data is DataState.OURS  # its log may be the most recent, or the only one
 
 
 def decide_leave(facts: Facts) -> LeaveDecision:

@@ -12,6 +12,9 @@ they have seen the list they stay stopped, because together they may be a majori
 A unit that is in the model and does not answer may hold a fresher log, so the rebuild waits for it
 until it answers or is removed by force. So units that come back later never have a majority.
 
+The log of a unit that leaves counts too. Juju shows a leaver no new databags of its peers, so a Juju leader
+that leaves cannot compare logs. It calls the rebuild off instead of going with its own.
+
 The storage of removed units may come back with new units, and be such a majority too. So each member
 notes on its storage which rebuild it has outlived, and data without that note stays stopped as well.
 Where nothing was rebuilt, Raft allows no second majority, and the data starts: its vote may be needed.
@@ -66,7 +69,8 @@ def decide_rebuild(facts: Facts) -> Plan | None:
         reason = f"rebuilding: waiting for {', '.join(missing)}" if missing else "rebuilding"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, LEAVER_S))
     who = order.unit or "the comparison of all logs"
-    return Plan(waiting=Waiting(f"rebuilding: waiting for {who}", WokenBy.PEER))
+    woken_by = WokenBy.TIMER if facts.is_dying else WokenBy.PEER
+    return Plan(waiting=Waiting(f"rebuilding: waiting for {who}", woken_by, LEAVER_S))
 
 
 def describe_hold(facts: Facts) -> str:
@@ -109,7 +113,12 @@ def has_failed(facts: Facts) -> bool:
 
 
 def find_obstacle(facts: Facts) -> str:
-    """Return why a rebuild cannot succeed: no unit that is left has the data."""
+    """Return why a rebuild cannot succeed: no unit that is left has the data, or nobody compares it."""
+    if facts.is_dying and facts.engine.data is DataState.OURS and not facts.engine.has_left:
+        return (
+            f"{facts.unit} is leaving, so it cannot lead a rebuild, and it may have the most recent "
+            "data: fetch a snapshot from it, remove it by force, then rebuild or restore"
+        )
     has_data = facts.engine.data not in WITHOUT_LOG or facts.has_shown_members
     if facts.has_lost_voters or not has_data:
         return "no unit has the data of the cluster: restore a snapshot"
@@ -138,7 +147,7 @@ def parse_step(text: str, order: Rebuild) -> tuple[str, LogPosition] | None:
 
 def list_shown(facts: Facts, order: Rebuild) -> dict[UnitName, tuple[str, LogPosition]]:
     """Return what each unit in the model shows, this one included."""
-    texts = {peer.unit: peer.rebuild_step for peer in facts.peers}
+    texts = {peer.unit: peer.rebuild_step for peer in (*facts.peers, *facts.leavers)}
     texts[facts.unit] = describe_step(facts)
     parsed = {unit: parse_step(text, order) for unit, text in texts.items()}
     return {unit: step for unit, step in parsed.items() if step and unit in facts.units_known}
@@ -174,14 +183,15 @@ def decide_outcome(facts: Facts) -> AppWrites:
     shown = list_shown(facts, order)
     if not order.unit:
         if list_missing(facts, order):
-            return AppWrites()
+            return AppWrites(rebuild="") if facts.is_dying else AppWrites()
         with_log = _list_logs(facts, shown)
         if not with_log:
             return AppWrites(rebuild="")
         if facts.settings.engine == "etcd" and any(one.term == 1 for one in with_log.values()):
             # An earlier charm showed this in the place of every term of etcd.
             with_log = {unit: LogPosition(1, one.index) for unit, one in with_log.items()}
-        best = max(with_log, key=lambda unit: (with_log[unit], -number_of(unit)))
+        alive = facts.units_alive
+        best = max(with_log, key=lambda unit: (with_log[unit], unit in alive, -number_of(unit)))
         return AppWrites(rebuild=order.name_survivor(best, with_log[best].term))
     if order.unit not in facts.units_known:
         return AppWrites(rebuild="")
