@@ -139,10 +139,12 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
 
     found = verify(folder)
     reaching, lines, end = [], [], find_end(found.runs)
+    # Where segments overlap, a snapshot may lead through others than those that were compared.
+    overlap = any(two.first <= one.last for one, two in pairwise(list_spans(folder)))
     for path in snapshots:
         wanted = Continuation(folder, 0, 0, found.damaged)
         try:
-            demand_end(path, wanted, reads_all=bool(found.foreign))
+            demand_end(path, wanted, reads_all=overlap or bool(found.foreign))
         except UsageError as error:
             lines.append(f"{path}: {str(error).removeprefix(f'{path}: ')}")
         else:

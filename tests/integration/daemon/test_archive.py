@@ -24,6 +24,7 @@ from etcdwire import messages as m
 from etcdwire.changes.rows import rows_of
 from etcdwire.changes.segments import SegmentBuilder, Span, name_segment
 from etcdwire.changes.times import TIMES_PATH, TimesRequest, TimesResponse, unpack_moments
+from etcdwire.hot import encode_key_value
 from kvclient import Client, KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.collector import Collector
@@ -710,3 +711,24 @@ def test_no_snapshot_reaches_the_end_across_two_histories(tmp_path: Path) -> Non
     assert done.returncode == 1
     assert f"{snapshot}: {merged / name_segment(4, 4)} has another revision 3" in done.stdout
     assert f"{later}: revision 4, reaches the end, 4" in done.stdout
+
+
+def test_a_snapshot_is_followed_on_its_own_way_through_overlapping_segments(
+    tmp_path: Path,
+) -> None:
+    """The way from the folder's beginning passes the segment of the other history by."""
+    snapshot, changes = tmp_path / "third.db", tmp_path / "changes"
+    changes.mkdir()
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        for _ in (2, 3):
+            client.put("k", "same")
+        control("--endpoints", *cluster.endpoints, "snapshot", "save", str(snapshot))
+    for first, last, life in ((2, 4, b"one"), (5, 7, b"one"), (3, 5, b"two")):
+        builder = SegmentBuilder(1)
+        for at in range(first, last + 1):
+            row = encode_key_value(b"k", 2, at, at - 1, life if at > 3 else b"same", 0)
+            builder.add([(at << 21, row)], at)
+        (changes / name_segment(first, last)).write_bytes(builder.finish({}))
+    done = run_control("archive", str(changes), "--verify", str(snapshot))
+    assert "has another revision 5" in done.stdout
+    assert done.returncode == 1
