@@ -252,6 +252,27 @@ class ReadWaiter:
         self._call.fail(error_of(rejection))
 
 
+class Confirmation:
+    """Waits until this member has applied what was decided when it asked (``host.Waiter``)."""
+
+    __slots__ = ("_fail", "_proceed")
+
+    def __init__(self, proceed: Callable[[], None], fail: Callable[[ApiError], None]) -> None:
+        self._proceed = proceed
+        self._fail = fail
+
+    def applied(self, result: object) -> None:
+        """Never called for a read."""
+
+    def ready(self) -> None:
+        """Go on."""
+        self._proceed()
+
+    def rejected(self, rejection: Rejected) -> None:
+        """No leader confirmed it."""
+        self._fail(error_of(rejection))
+
+
 def is_unidentified(host: Host, call: Call) -> bool:
     """Whether auth was off when a call came and is on now: nobody has asked who calls."""
     machine = host.machine

@@ -10,7 +10,15 @@ from etcdwire.errors import ApiError, Code, RequestError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import DecodeError, decode_request, encode, encode_varint
 from raftkv.api.access import Caller, Level, admit
-from raftkv.api.calls import AlteredCall, Call, demand_keys, find_stale_refusal, propose, read
+from raftkv.api.calls import (
+    AlteredCall,
+    Call,
+    Confirmation,
+    demand_keys,
+    find_stale_refusal,
+    propose,
+    read,
+)
 from raftkv.api.host import Host, error_of
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.auth.policy import check_lease_keys
@@ -55,10 +63,6 @@ class Answerer(Protocol):
 def keep_alive(host: Host, caller: Caller, call: Answerer, data: bytes) -> None:
     """One keep-alive of a stream, by who may write all keys of the lease."""
     lease_id = decode_request(m.LeaseKeepAliveRequest, data).ID
-    refusal = find_write_refusal(host.standby)
-    if refusal is not None:  # an unknown lease may be known to the primary
-        call.fail(refusal)
-        return
 
     def check(rights: Rights) -> None:
         lease = host.machine.lessor.leases.get(lease_id)
@@ -68,7 +72,17 @@ def keep_alive(host: Host, caller: Caller, call: Answerer, data: bytes) -> None:
     def ask() -> None:
         host.ask_lease(LeaseAsks.KEEP_ALIVE, lease_id, _KeepAlive(host, call, lease_id))
 
-    admit(host, caller, Level.USER, ask, call.fail, check=check)
+    def decide() -> None:
+        refusal = find_write_refusal(host.standby)
+        if refusal is not None:  # an unknown lease may be known to the primary
+            call.fail(refusal)
+        else:
+            admit(host, caller, Level.USER, ask, call.fail, check=check)
+
+    if find_write_refusal(host.standby) is None:
+        admit(host, caller, Level.USER, ask, call.fail, check=check)
+    else:  # this member may have missed a promotion, and a client that is refused asks no other
+        host.read(Confirmation(decide, call.fail))
 
 
 class _KeepAlive:

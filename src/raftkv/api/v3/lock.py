@@ -28,16 +28,16 @@ from raftkv.api.calls import (
     UNREAD_BYTES_MAX,
     BodyWriter,
     Call,
+    Confirmation,
     GatheredBody,
     Identity,
     find_stale_refusal,
     read,
 )
-from raftkv.api.host import Host, error_of
+from raftkv.api.host import Host
 from raftkv.api.v3 import kv as v3_kv
 from raftkv.api.v3 import lease as v3_lease
 from raftkv.api.v3.maintenance import OutStream
-from raftkv.replica.effects import Rejected
 from raftkv.store.ranges import answer_range
 from raftkv.watch.hub import Delivery, Watcher
 
@@ -243,7 +243,7 @@ class _Candidacy:
     def _check_if_waiting(self) -> None:
         """Confirm with the leader first: a member that lags may not know that the place is lost."""
         if self._watchers:
-            self._host.read(_Confirmation(self._confirmed, self._unconfirmed))
+            self._host.read(Confirmation(self._confirmed, self._unconfirmed))
 
     def _confirmed(self) -> None:
         if not self._watchers:
@@ -327,27 +327,6 @@ class _Candidacy:
         with suppress(ApiError):
             step = _Step(_Nobody(self._identify()), lambda _: then())
             v3_kv.txn(self._host, step, encode(m.TxnRequest(guards, [delete])))
-
-
-class _Confirmation:
-    """Waits until this member has applied what was decided when it asked (``host.Waiter``)."""
-
-    __slots__ = ("_fail", "_proceed")
-
-    def __init__(self, proceed: Callable[[], None], fail: Callable[[ApiError], None]) -> None:
-        self._proceed = proceed
-        self._fail = fail
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Go on."""
-        self._proceed()
-
-    def rejected(self, rejection: Rejected) -> None:
-        """No leader confirmed it."""
-        self._fail(error_of(rejection))
 
 
 class _Nobody:
@@ -481,7 +460,7 @@ class Observation:
     def receive(self, data: bytes) -> None:
         """The one LeaderRequest."""
         prefix = decode_request(ml.LeaderRequest, data).name + b"/"
-        self._host.read(_Confirmation(lambda: self._begin(prefix), self._stream.finish))
+        self._host.read(Confirmation(lambda: self._begin(prefix), self._stream.finish))
 
     def _begin(self, prefix: bytes) -> None:
         if not self._stream.is_open:
