@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
-from kvclient import KvClientError, RequestError, Unavailable
+from kvclient import Client, KvClientError, RequestError, Unavailable
 from raftkv.server.following.calls import call_when_prepared
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
@@ -55,17 +55,34 @@ def add_commands(
             )
 
 
+def _prefer_led_member(client: Client) -> bool:
+    """Go on with a member that knows a leader, as others may have missed a promotion; False if none does."""
+    with suppress(RequestError):  # the user may lack the right to ask
+        for _ in client.endpoints:
+            if client.status().leader_id:
+                break
+            client.next_endpoint()
+        else:
+            return False
+    return True
+
+
 def _find_reader(options: Options) -> tuple[Options, m.StandbyStatusResponse]:
     """The member that reads the primary, if there is one, and what it says."""
     with connect(options) as client:
+        is_led = _prefer_led_member(client)
         answer = client.call(
             m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
         )
+        options = _begin_with(options, client.preferred_endpoint)
         if answer.is_reader:
             return options, answer
-        if answer.phase not in ("copying", "following"):
-            with suppress(KvClientError):  # the user may lack the right to ask
-                answer.error = answer.error or ("" if client.status().leader_id else NO_LEADER)
+        if answer.phase in ("copying", "following"):
+            answer.error = NO_READER
+        elif not is_led:
+            answer.error = NO_LEADER
+            return options, answer
+        elif answer.phase != "retired":  # the leader of such a one may say why it makes no copy
             return options, answer
         urls = [
             url for member in client.member_list(linearizable=False) for url in member.client_urls
@@ -79,9 +96,13 @@ def _find_reader(options: Options) -> tuple[Options, m.StandbyStatusResponse]:
         except KvClientError:
             continue
         if found.is_reader and _cluster_of(found) == _cluster_of(answer):
-            return replace(options, endpoints=(url,)), found
-    answer.error = answer.error or NO_READER
+            return _begin_with(options, url), found
     return options, answer
+
+
+def _begin_with(options: Options, url: str) -> Options:
+    """The other endpoints stay: this member may be cut off by now."""
+    return replace(options, endpoints=(url, *options.endpoints))
 
 
 def _cluster_of(answer: m.StandbyStatusResponse) -> int:
