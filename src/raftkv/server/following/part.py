@@ -42,6 +42,10 @@ HAND_OVER_S: Final = 30.0
 UNDER_WAY: Final = RequestError(
     Code.FAILED_PRECONDITION, "raftkv: this standby is being promoted already: see its status"
 )
+NO_COPY_YET: Final = RequestError(
+    Code.FAILED_PRECONDITION,
+    "raftkv: this cluster has retired, and has no copy of the one that it follows yet: see its status",
+)
 NOT_ASKED: Final = (
     "nothing new arrives: {}, which leads this standby, was started without --follow"
 )
@@ -62,6 +66,8 @@ class Following:
         self._host = host
         self._clock = clock
         self._threads: tuple[Follower, Lookout] | None = None
+        self._term = 0
+        """In which they were started: what they have read counts in no other."""
         self._switch: Switch | None = None
         """The last promotion that was asked for."""
         self._handing_over = (0, 0.0)
@@ -78,13 +84,15 @@ class Following:
         if self.is_beginning:
             self._host.machine.await_copy()
         is_wanted = self._is_wanted()
+        if not is_wanted or self._term != self._host.term:
+            self.stop()
         if is_wanted and not self._threads:
             from raftkv.server.following.follower import Follower  # noqa: PLC0415 - for few members
             from raftkv.server.following.lookout import Lookout  # noqa: PLC0415
 
             host, settings = self._host, self._host.config.follow
             member = data_dir.paths(host.config)[0]
-            self.progress = Progress(self._clock())
+            self.progress, self._term = Progress(self._clock()), host.term
             self._threads = (
                 Follower(
                     host, settings, member / f"{SPOOL_PREFIX}copy", self.progress, self._large
@@ -93,8 +101,6 @@ class Following:
             )
             for thread in self._threads:
                 thread.start()
-        elif not is_wanted and self._threads:
-            self.stop()
         self._note_obstacle()
 
     def stop(self) -> None:
@@ -117,6 +123,8 @@ class Following:
     def switch_over(self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool) -> None:
         """See ``api.host.Host``."""
         refusal = find_promotion_refusal(self.state)
+        if self._is_asked and self.state.phase == Phase.RETIRED:
+            refusal = NO_COPY_YET.copy()  # after a promotion by force both would take writes
         if refusal is None and self._obstacle:
             refusal = RequestError(
                 Code.FAILED_PRECONDITION, f"raftkv: not promoted: {self._obstacle}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, cast
 
 import pytest
@@ -171,6 +172,32 @@ def test_a_standby_says_that_its_leader_does_not_follow() -> None:
     host.leader_id = MemberId(host.member_id + 1)
     part.tick()
     assert part.report() is None, "the next leader tells"
+
+
+def test_what_was_begun_in_a_former_term_ends_at_the_next_tick() -> None:
+    """The member lost the lead and has it again: a copy would be fetched to its end, and refused."""
+    host = Host("--follow=http://127.0.0.1:1")
+    loop = cast(Any, host).loop = asyncio.new_event_loop()
+    loop.close()  # so the threads ask nobody
+    part = following(host, Clock())
+    threads: list[Any] = []
+    for term in (3, 3, 5):
+        host.term = Term(term)
+        part.tick()
+        threads += part._threads or ()
+    are_over = [thread._is_over.is_set() for thread in dict.fromkeys(threads)]
+    part.stop()
+    for thread in threads:
+        thread.join()
+    assert are_over == [True, True, False, False]
+
+
+def test_an_old_primary_that_awaits_its_copy_recommends_no_force() -> None:
+    refusals: list[Any] = []
+    for host in (Host(), Host("--follow=http://p:2379")):
+        host.apply(encode_standby(StandbyCommand(StandbyOp.RETIRE, is_forced=True)))
+        following(host, Clock()).switch_over(refusals.append, is_rehearsal=False)
+    assert ["force" in refusal.message for refusal in refusals] == [True, False]
 
 
 def test_a_cluster_with_data_says_why_it_does_not_follow() -> None:
