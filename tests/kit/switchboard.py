@@ -40,6 +40,10 @@ class Switchboard(threading.Thread):
         """Break all connections in place of passing on certain bytes of a client; then use another URL."""
         self._plan = target, when
 
+    def balance(self, target: str) -> None:
+        """Lead new connections to another URL; those that stand go on."""
+        self._target = target
+
     def run(self) -> None:
         while not self._is_over:
             for ready in select.select([self._listening, *self._ends], [], [], 0.05)[0]:

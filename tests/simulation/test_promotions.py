@@ -2,7 +2,8 @@
 
 The primary is raftkvd or etcd, which differ in how they stop writing. Between any two calls of a
 switch clients write, standbys follow, the other standby tries the same, or the member that leads the
-switch dies, or is replaced and goes on all the same. Any of them may pause while others go on.
+switch dies, or is replaced and goes on all the same. Any of them may pause while others go on. A member
+of the primary is cut off, and answers what needs no quorum.
 Whatever happens: what was acknowledged is in the cluster that takes writes, there is one in the end,
 and a standby that cannot be up to date any more says so. Planted bugs must be found.
 """
@@ -15,6 +16,7 @@ import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
@@ -23,9 +25,10 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.errors import ApiError, Code
-from etcdwire.own_services.standby import SERVICE, is_stop_mark
+from etcdwire.own_services.standby import SERVICE, StandbyStatusResponse, is_stop_mark
 from etcdwire.protobuf import Message, decode, encode
 from kvclient import Client, KvClientError, RequestError, Unavailable
+from kvclient.archive.phases import read_part
 from raftkv.api.access import Caller
 from raftkv.api.host import Waiter
 from raftkv.api.services import UNARY
@@ -74,6 +77,11 @@ class Cluster(OneMember):
         self.is_old_etcd = False
         self.obeyed: set[int] = set()
         """By an old etcd: the kind of alarm that began last, unless one has ended since."""
+        self.log: list[bytes] = []
+
+    def apply(self, command: bytes) -> object:
+        self.log.append(command)
+        return super().apply(command)
 
     @property
     def membership(self) -> Membership:
@@ -97,6 +105,40 @@ class Cluster(OneMember):
     def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
         request = m.AlarmRequest(action, member_id, kind)
         self.ask(b"/etcdserverpb.Maintenance/Alarm", request, m.AlarmResponse)
+
+
+class StaleMember(Cluster):
+    """Of the primary: it has a part of the log, and reaches no quorum."""
+
+    def __init__(self, primary: Cluster, chance: random.Random) -> None:
+        super().__init__(primary.cluster_id, chance)
+        self.member_id = MemberId(7)
+        self.headers = type(self.headers)(self.cluster_id, self.member_id)
+        self.is_old_etcd = primary.is_old_etcd
+        self._primary = primary
+        self._reads_alone = False
+
+    def catch_up(self) -> None:
+        for command in self._primary.log[len(self.log) :]:
+            self.apply(command)
+
+    def answer(
+        self, path: bytes, request: Message, response: type[R], *, is_etcd: bool
+    ) -> R | None:
+        """None where the client has to go on to another member."""
+        self._reads_alone = is_etcd and path.endswith(b"/LeaseLeases")
+        try:
+            return self.ask(path, request, response)
+        except Unavailable:
+            return None
+
+    def read(self, waiter: Waiter) -> None:
+        if not self._reads_alone:
+            raise Unavailable("no leader")
+        waiter.ready()
+
+    def propose(self, command: bytes, waiter: Waiter) -> None:
+        raise Unavailable("no leader")
 
 
 class Task(threading.Thread):
@@ -180,6 +222,7 @@ class PrimaryClient(Client):
     def call(self, path: bytes, request: Message, response: type[R], **_: Any) -> R:
         world = self.world
         is_brought = path.startswith((b"/etcdserverpb.Lease/", b"/etcdserverpb.Auth/"))
+        is_brought &= world.primary.machine.standby.phase != Phase.RETIRED  # asked for its header
         assert cast(Turn, self.turn).is_taken or not is_brought, "older answers may replace it"
         if self.switching and path.endswith((b"/HandOver", b"/Alarm")):
             assert not self.switching.is_doubted, "the primary may have another history"
@@ -190,7 +233,7 @@ class PrimaryClient(Client):
         rivalry = 0.2 if path.endswith((b"/Alarm", b"/HandOver")) else 0
         world.pause(rivalry)
         world.primary = next(world.answering, world.primary)
-        answer = world.primary.ask(path, request, response)
+        answer = world.ask_any_member(path, request, response)
         world.pause(rivalry)
         world.happen(self.standby)
         if not world.is_quiet and world.chance.random() < 0.003:
@@ -288,6 +331,8 @@ class Standby:
         """What the lookout's thread does every second."""
         if self.phase in (Phase.COPYING, Phase.FOLLOWING):
             self.guard(self.lookout.look)
+            if self.progress.retirement and not self.world.is_etcd:
+                assert self.world.primary.machine.standby.phase == Phase.RETIRED, "wrong advice"
 
     def promote(self) -> None:
         if self.phase == Phase.FOLLOWING and self.switching is not self.leader:
@@ -348,6 +393,24 @@ class World:
         if self.chance.random() < 0.2:
             self.fill(self.standbys[0].cluster)
         self.promotions = False
+        self.stale = StaleMember(self.primary, self.chance)
+        self.stale_share = self.chance.choice([0, 0.1, 0.4])
+        """Of the calls, that a load balancer gives to that member."""
+
+    def ask_any_member(self, path: bytes, request: Message, response: type[R]) -> R:
+        answer = None
+        if not self.is_quiet and self.chance.random() < self.stale_share:
+            if self.chance.random() < 0.03:
+                self.stale.catch_up()
+            answer = self.stale.answer(path, request, response, is_etcd=self.is_etcd)
+        return self.primary.ask(path, request, response) if answer is None else answer
+
+    def retire_for(self, successor: Cluster) -> None:
+        primary, url = self.primary, successor.client_url
+        command = StandbyCommand(StandbyOp.HAND_OVER, other=url, source_id=successor.cluster_id)
+        primary.apply(encode_standby(command))
+        command = StandbyCommand(StandbyOp.RETIRE, primary.machine.standby.number)
+        primary.apply(encode_standby(command))
 
     def takes_writes(self, cluster: Cluster) -> bool:
         machine = cluster.machine
@@ -362,6 +425,10 @@ class World:
         yield from (standby.cluster for standby in self.standbys)
 
     def run(self) -> None:
+        if not self.is_etcd and self.chance.random() < 0.5:  # the stale member missed the way back
+            self.retire_for(self.chance.choice(self.standbys).cluster)
+            self.stale.catch_up()
+            self.primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
         for _ in range(STEPS):
             self.write()
             self.grant()
@@ -600,13 +667,10 @@ def test_one_member_s_word_of_a_retirement_promotes_nobody(
     clocks(world)
     world.is_quiet, world.is_etcd = True, False
     standby, primary, ask = world.standbys[1], world.primary, world.primary.ask
-    url, cluster_id = standby.cluster.client_url, standby.cluster.cluster_id
-    handing_over = StandbyCommand(StandbyOp.HAND_OVER, other=url, source_id=cluster_id)
-    primary.apply(encode_standby(handing_over))
-    primary.apply(encode_standby(StandbyCommand(StandbyOp.RETIRE, primary.machine.standby.number)))
+    world.retire_for(standby.cluster)
 
     def catch_up(path: bytes, request: Message, response: type[R]) -> R:
-        if isinstance(request, m.MemberListRequest) and request.linearizable:
+        if isinstance(request, m.RangeRequest):
             if quorum == "none":
                 raise Unavailable("no leader")
             if quorum == "knows better":
@@ -617,7 +681,31 @@ def test_one_member_s_word_of_a_retirement_promotes_nobody(
     standby.look()
     standby.look()
     assert (standby.phase == Phase.PRIMARY) == (quorum == "agrees")
-    assert ("no quorum confirms" in standby.progress.problem) == (quorum == "none")
+    if quorum == "none":
+        with pytest.raises(Unavailable, match="retired for http://b, but no quorum confirms"):
+            standby.lookout.look()
+
+
+@pytest.mark.parametrize("members_count", range(2, 8))
+def test_a_promotion_works_through_a_proxy_that_asks_each_member_in_turn(
+    members_count: int, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, False
+    ask, member_ids = world.primary.ask, cycle(range(members_count))
+
+    def ask_next(path: bytes, request: Message, response: type[R]) -> R:
+        member_id, answer = next(member_ids), ask(path, request, response)
+        cast(Any, answer).header.member_id = member_id
+        return answer
+
+    monkeypatch.setattr(world.primary, "ask", ask_next)
+    standby = world.standbys[1]
+    standby.lookout.look(is_whole=True)
+    world.retire_for(standby.cluster)
+    standby.lookout.look()
+    assert standby.phase == Phase.PRIMARY
 
 
 @pytest.mark.parametrize("was_etcd", [False, True])
@@ -736,6 +824,28 @@ def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Switch, "_await_comparison", lambda _: None)
 
 
+def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:
+    """An answer of this kind counts, whoever gave it."""
+    ask_current = Source._ask_current
+
+    def ask_any(made: Source, read: m.ResponseHeader, ask: Callable[[], Any]) -> Any:
+        answer = ask()
+        return answer if isinstance(answer, kind) else ask_current(made, read, ask)
+
+    monkeypatch.setattr(Source, "_ask_current", ask_any)
+
+
+def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The status of a member that calls itself retired counts as a linearizable read."""
+    read_header = Source.read_header
+
+    def read_any(source: Source) -> m.ResponseHeader:
+        part = read_part(source.client)
+        return part.header if part.header and part.phase == "retired" else read_header(source)
+
+    monkeypatch.setattr(Source, "read_header", read_any)
+
+
 @pytest.mark.parametrize(
     "plant",
     [
@@ -750,6 +860,9 @@ def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
         overlook_rivals,
         promote_in_any_term,
         promote_in_doubt,
+        pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
+        pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
+        trust_a_retired_member_s_revision,
     ],
 )
 def test_planted_bugs_are_found(

@@ -16,9 +16,9 @@ import pytest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.server.following.calls import announce, takes_writes
+from raftkv.server.following.calls import announce
 from raftkvctl.__main__ import run
-from tests.integration.daemon.test_standby import wait_equal
+from tests.integration.daemon.test_standby import takes_writes, wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for

@@ -25,7 +25,6 @@ from etcdwire.own_services import standby as api
 from kvclient import Client, CompactedError, KvClientError, RequestError, Unavailable, Watch
 from kvclient.archive.phases import read_status
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.server.following.calls import takes_writes
 from raftkvctl.__main__ import run
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, free_ports
@@ -93,6 +92,12 @@ def test_a_standby_has_its_primary_s_history(primary: Cluster, tmp_path: Path) -
             assert {i: time_of(client, i) for i in range(1, 600)} == {
                 **{i: 100 + i for i in range(1, 600)}, 7: 5000,
             }  # fmt: skip
+
+
+def takes_writes(client: Client) -> bool:
+    """Whether a cluster is a primary."""
+    status = read_status(client)
+    return status is None or status.phase == "primary"
 
 
 def time_of(client: Client, lease: int) -> int:

@@ -124,6 +124,8 @@ START_ANEW: Final = (
     "start them without --follow, from a snapshot if you have one (`raftkvctl snapshot restore`). One of "
     "them may have what was here before, as member/before-copy-*.db"
 )
+TOOK_OVER: Final = "took over from this cluster: go there"
+"""A standby knows the refusal of a retired primary, of any version, by these words."""
 _WRITES: Final = frozenset(
     {
         CommandKind.PUT,
@@ -156,7 +158,7 @@ def find_write_refusal(state: StandbyState) -> RequestError | None:
         text = f"this cluster is handing over to {state.other}, try again later"
         return RequestError(Code.UNAVAILABLE, f"etcdserver: {text}")
     if state.phase == Phase.RETIRED:
-        text = f"{state.other or 'another cluster'} took over from this cluster: go there"
+        text = f"{state.other or 'another cluster'} {TOOK_OVER}"
         return RequestError(Code.FAILED_PRECONDITION, f"etcdserver: {text}")
     return None
 

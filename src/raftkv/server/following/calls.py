@@ -10,7 +10,6 @@ from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, Unavailable
-from kvclient.archive.phases import read_status
 
 RETRY_S: Final = 0.2
 ANNOUNCE_S: Final = 1.0
@@ -49,9 +48,3 @@ def call_when_prepared(
                 raise Unavailable(UNPREPARED, error.endpoint) from None
             announce(client)
             time.sleep(RETRY_S)
-
-
-def takes_writes(client: Client) -> bool:
-    """Whether a cluster is a primary."""
-    status = read_status(client)
-    return status is None or status.phase == "primary"

@@ -15,7 +15,6 @@ from typing import Final
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError
-from kvclient.archive.phases import read_status
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import says_full
@@ -27,7 +26,6 @@ from raftkv.replica.state.standby import (
     encode_standby,
 )
 from raftkv.server.following.backlog import Backlog
-from raftkv.server.following.calls import takes_writes
 from raftkv.server.following.comparison import Comparison
 from raftkv.server.following.course import (
     Copy,
@@ -232,18 +230,18 @@ class Follower(threading.Thread):
         if loss:
             source.client.next_endpoint()  # perhaps only this member began anew
             raise NotAppliedError(loss)
-        if may_go_back(standing, header) and source.has_retired():
+        status = source.read_part(header)
+        if may_go_back(standing, header) and source.has_retired(status):
             raise NotAppliedError(FORMER_PRIMARY)
-        if standing.state.phase == Phase.RETIRED and not takes_writes(source.client):
+        if standing.state.phase == Phase.RETIRED and status and status.phase != "primary":
             raise NotAppliedError("the cluster to follow takes no writes itself yet")
-        status = read_status(source.client)
         if status is not None and leads_in_circle(standing, status, self._endpoints):
             source.client.next_endpoint()
             raise NotAppliedError(CIRCLE)
         if is_no_successor(standing, self._endpoints, status.promoted_at if status else 0):
             raise NotAppliedError(NO_SUCCESSOR.format(standing.state.other))
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(
-            self._host.cluster_id
+            status, self._host.cluster_id
         ):
             raise NotAppliedError(DATA_LOST)
 

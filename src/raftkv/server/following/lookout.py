@@ -6,15 +6,15 @@ import logging
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from etcdwire.messages import MemberListRequest, MemberListResponse, ResponseHeader
-from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
-from kvclient import KvClientError, Unavailable
-from kvclient.archive.phases import read_status
+from etcdwire.messages import ResponseHeader
+from etcdwire.own_services.standby import is_stop_mark
+from kvclient import KvClientError
 from kvclient.archive.sparing import Due, is_lagging
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
@@ -56,10 +56,6 @@ NO_SUCCESSOR: Final = (
     "the primary has retired, and names no successor: follow the cluster that took over; if there is none, "
     "`standby promote --force` lets this one take over"
 )
-UNCONFIRMED: Final = (
-    "a member of the primary says that it has retired for this cluster, but no quorum confirms that: "
-    "start its other members. Only if they are lost, take over with `standby promote --force`"
-)
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
 )
@@ -67,7 +63,6 @@ FOREIGN: Final = (
     "at an address of --follow another cluster answers than the one that was copied, or one that has "
     "lost revisions"
 )
-_MEMBER_LIST: Final = b"/etcdserverpb.Cluster/MemberList"
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -140,7 +135,7 @@ class Lookout(threading.Thread):
         source, asked_at_s = self.source, time.monotonic()
         here = ask_loop(self._host, self._read_here)
         header = self._ask_primary(here)
-        if here.is_standby and self._has_taken_over(here, header.revision):
+        if here.is_standby and self._has_taken_over(here, header):
             return
         retirement = self._progress.retirement
         if retirement and is_whole:
@@ -193,13 +188,13 @@ class Lookout(threading.Thread):
     def _bring_rest(self, *, is_whole: bool) -> None:
         """Replicate what comes with no change of a key: compactions, leases and users."""
         source, here = self.source, ask_loop(self._host, self._read_here)
-        self._ask_primary(here)  # from now on this member of the primary has all that is here
+        header = self._ask_primary(here)
         command = StandbyCommand(StandbyOp.ROWS, here.number)
         compacted = source.find_compacted(here.compact_revision)
         if compacted > here.compact_revision:
             command.compact_revision = compacted
         is_due = is_whole or time.monotonic() >= self._rest_at_s
-        listed = source.client.lease_list()
+        listed = source.list_leases(header)
         asked = listed if is_whole else self._choose_leases(here, listed, is_due=is_due)
         self._bring_leases(here, asked, Proposals(self._host, term=here.term))
         command.ended = sorted(here.leases.keys() - set(listed))
@@ -215,8 +210,9 @@ class Lookout(threading.Thread):
         is_doubted, progress.are_users_doubted = progress.are_users_doubted, False
         try:
             if has_changed(self.source.client, here.auth, is_doubted=is_doubted):
-                save = partial(self.source.save_snapshot, is_over=self._is_over.is_set)
-                with self._download.fetch(save) as snapshot:
+                source = self.source.pin(self._ask_primary(here))
+                save = partial(source.save_snapshot, is_over=self._is_over.is_set)
+                with closing(source.client), self._download.fetch(save) as snapshot:
                     users = read_users(snapshot)
                 command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
                 self._bring(here, command, is_whole=is_whole)
@@ -255,9 +251,9 @@ class Lookout(threading.Thread):
         unknown.update(i for i in others if here.leases.get(i) == UNKNOWN_TTL_S)
         return list(unknown)[:LEASES_PER_LOOK]
 
-    def _has_taken_over(self, here: _Here, revision: int) -> bool:
+    def _has_taken_over(self, here: _Here, header: ResponseHeader) -> bool:
         """Whether the primary has retired in our favour: then who led the switch did not finish it."""
-        status = read_status(self.source.client)
+        status = self.source.read_part(header)
         self._is_etcd = status is None
         if status is None:
             self._look_at_stops()
@@ -269,34 +265,14 @@ class Lookout(threading.Thread):
             self._end_handing_over(urls)
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
         if is_ours and here.is_following:
-            if not self._is_confirmed(status):
-                self._progress.retirement = UNCONFIRMED
-                self.source.client.next_endpoint()
-                return False
             proposals = Proposals(self._host)
-            command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=revision)
+            command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=header.revision)
             proposals.submit(encode_standby(command))
             proposals.finish()
             return True
         retirement = RETIRED.format(status.other) if status.other else NO_SUCCESSOR
         self._progress.retirement = retirement if is_retired and not is_ours else ""
         return False
-
-    def _is_confirmed(self, status: StandbyStatusResponse) -> bool:
-        """Whether a member says the same after a read round. One that was away and has no quorum
-        tells of a retirement that is over, as after a promotion and the way back.
-        """
-        client, request = self.source.client, MemberListRequest(linearizable=True)
-        try:
-            read = client.call(_MEMBER_LIST, request, MemberListResponse).header
-        except Unavailable:
-            return False
-        again = read_status(client)
-        if not (read and again and again.header and again.header.member_id == read.member_id):
-            return False
-        return (again.phase, again.other, again.successor_id) == (
-            status.phase, status.other, status.successor_id,
-        )  # fmt: skip
 
     def _end_handing_over(self, urls: Sequence[str]) -> None:
         """Let a raftkvd take writes again at once, if it waits for a failed switch of ours."""

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol, TypeVar
 
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, rows_of
-from etcdwire.own_services.standby import is_stop_mark
-from etcdwire.protobuf import decode, encode
+from etcdwire.messages_auth import AuthStatusResponse, Nothing
+from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
+from etcdwire.protobuf import Message, decode, encode
 from kvclient import (
     Client,
     ClientTLS,
@@ -30,6 +30,7 @@ from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
 from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor
+from raftkv.replica.state.standby import TOOK_OVER
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.course import NewCopyNeeded
 from raftkv.server.following.proposals import STOPPED, NotAppliedError
@@ -38,11 +39,37 @@ from raftkv.snapshot.source import check_hash
 
 TIMEOUT_S: Final = 10.0
 ALL_KEYS: Final = (b"\0", b"\0")
-LAG_S: Final = 1.0
-"""Behind a load balancer a new connection may lead to a member that lags: it has so long."""
-LAG_PAUSE_S: Final = 0.05
-REPLACED: Final = "another cluster answers than a moment ago, or a member that lacks revisions"
-_STATUS: Final = b"/etcdserverpb.Maintenance/Status"
+ASKS_MAX: Final = 6
+"""Enough for a proxy that sends each call to another one of seven members."""
+STALE: Final = (
+    "the members of the primary that answer may be out of date: name each one in --follow"
+)
+REPLACED: Final = "another cluster answers than a moment ago, or one that has lost revisions"
+UNCONFIRMED: Final = (
+    "a member of the primary says that it has retired for {}, but no quorum confirms that: "
+    "start its other members. Only if they are lost and no other cluster takes writes, take over with "
+    "`standby promote --force`"
+)
+_RANGE: Final = b"/etcdserverpb.KV/Range"
+_LEASES: Final = b"/etcdserverpb.Lease/LeaseLeases"
+_AUTH_STATUS: Final = b"/etcdserverpb.Auth/AuthStatus"
+_Answer = TypeVar("_Answer", bound=Message)
+_Local = TypeVar("_Local", bound=m.LeaseLeasesResponse | StandbyStatusResponse | None)
+
+
+class _Call(Protocol):
+    def __call__(self, path: bytes, request: Message, response: type[_Answer]) -> _Answer: ...
+
+
+def _read_through_quorum(call: _Call) -> m.ResponseHeader:
+    """The header of a linearizable read. A cluster that has retired refuses those of keys."""
+    try:
+        header = call(_RANGE, m.RangeRequest(b"\0", count_only=True), m.RangeResponse).header
+    except RequestError as error:
+        if TOOK_OVER not in error.message:
+            raise
+        header = call(_AUTH_STATUS, Nothing(), AuthStatusResponse).header
+    return header or m.ResponseHeader()
 
 
 def _read_password(file: str) -> str:
@@ -96,32 +123,31 @@ class Source:
         return Source(replace(self._settings, endpoints=(self.client.preferred_endpoint,)), seen)
 
     def _dial(self) -> Connection:
-        """A connection to the cluster that was seen. Each new one may lead to another cluster, or to
-        one that has lost its data since.
+        """A connection to the cluster that was seen. Each new one may lead to another cluster, to one
+        that has lost its data since, or to a member that is cut off.
 
         Raises:
             Unavailable: it does.
         """
         connection = self.client.dial()
         try:
-            until_s = time.monotonic() + LAG_S
-            while not self._is_as_seen(connection):
-                if time.monotonic() > until_s:
-                    raise Unavailable(REPLACED, connection.endpoint)  # noqa: TRY301 - it is closed
-                time.sleep(LAG_PAUSE_S)
+            if self._seen is not None:
+                self._demand_as_seen(connection, self._seen)
         except BaseException:
             connection.close()
             raise
         return connection
 
-    def _is_as_seen(self, connection: Connection) -> bool:
-        seen = self._seen
-        if seen is None:
-            return True
-        request, metadata = encode(m.StatusRequest()), self.client.metadata()
-        answer = decode(m.StatusResponse, connection.unary(_STATUS, request, TIMEOUT_S, metadata))
-        header = answer.header or m.ResponseHeader()
-        return header.cluster_id == seen.cluster_id and header.revision >= seen.revision
+    def _demand_as_seen(self, connection: Connection, seen: m.ResponseHeader) -> None:
+        """A member's own revision would not do: users and leases change without one."""
+        metadata = (*self.client.metadata(), *NEEDS_LEADER)
+
+        def call(path: bytes, request: Message, response: type[_Answer]) -> _Answer:
+            return decode(response, connection.unary(path, encode(request), TIMEOUT_S, metadata))
+
+        header = _read_through_quorum(call)
+        if header.cluster_id != seen.cluster_id or header.revision < seen.revision:
+            raise Unavailable(REPLACED, connection.endpoint)
 
     def recover(self, error: Exception) -> None:
         """Make ready for another attempt after an error.
@@ -141,16 +167,41 @@ class Source:
         if connection is not None:
             connection.interrupt()
 
-    def has_retired(self) -> bool:
+    def _ask_current(self, read: m.ResponseHeader, ask: Callable[[], _Local]) -> _Local:
+        """What members answer without a quorum, from one that has just answered a linearizable read.
+
+        Any call may go to another member. One that was away lacks leases, or tells of a retirement that
+        is over, as after a promotion and the way back.
+
+        Raises:
+            Unavailable: others answered each time.
+        """
+        current = {read.member_id}
+        for count in range(ASKS_MAX):  # ever more reads, so as not to keep step with a round robin
+            reads = [_read_through_quorum(self.client.call) for _ in range(count)]
+            current.update(one.member_id for one in reads if one.cluster_id == read.cluster_id)
+            answer = ask()
+            if answer is None or (answer.header or read).member_id in current:
+                return answer
+        raise Unavailable(STALE)
+
+    def read_part(self, read: m.ResponseHeader) -> StandbyStatusResponse | None:
+        """What the primary says of its part, no earlier than a ``read_header``; None for an etcd."""
+        return self._ask_current(read, partial(read_status, self.client))
+
+    def list_leases(self, read: m.ResponseHeader) -> list[int]:
+        """The IDs of its leases, no earlier than a ``read_header``."""
+        ask = partial(self.client.call, _LEASES, m.LeaseLeasesRequest(), m.LeaseLeasesResponse)
+        return [lease.ID for lease in self._ask_current(read, ask).leases]
+
+    def has_retired(self, status: StandbyStatusResponse | None) -> bool:
         """Whether the primary stopped writing in favour of any cluster, or of none."""
-        status = read_status(self.client)
         if status is not None:
             return status.phase == "retired"
         return any(is_stop_mark(stop.member_id) for stop in etcd_stop.list_stops(self.client))
 
-    def has_retired_for(self, cluster_id: int) -> bool:
+    def has_retired_for(self, status: StandbyStatusResponse | None, cluster_id: int) -> bool:
         """Whether the primary stopped writing in favour of a cluster."""
-        status = read_status(self.client)
         if status is not None:
             return status.successor_id == cluster_id != 0
         stops = etcd_stop.list_stops(self.client)
@@ -159,10 +210,13 @@ class Source:
     def read_header(self) -> m.ResponseHeader:
         """Of a linearizable read: which cluster this is, and its revision."""
         status = read_status(self.client)
-        if status is not None and status.phase == "retired" and status.header is not None:
-            return status.header  # it answers no such read any more, and does not change
-        request = m.RangeRequest(b"\0", count_only=True)
-        return self.client.range(request).header or m.ResponseHeader()
+        try:
+            return _read_through_quorum(self.client.call)
+        except Unavailable as error:
+            if status is None or status.phase != "retired":
+                raise
+            text = UNCONFIRMED.format(status.other or "another cluster")
+            raise Unavailable(text, error.endpoint) from None
 
     def watch(
         self, start_revision: int, is_over: Callable[[], bool] = lambda: False
@@ -234,11 +288,8 @@ class Source:
 
         path.unlink(missing_ok=True)
         with path.open("xb") as file:
-            if self._seen is None:
-                self.client.snapshot(write)
-            else:
-                metadata = self.client.metadata()
-                receive_snapshot(self._dial(), write, metadata)
+            metadata = self.client.metadata()
+            receive_snapshot(self._dial(), write, metadata)
         check_hash(path)
 
     def has_compacted(self, revision: int) -> bool:

@@ -1,0 +1,183 @@
+"""Standbys and promotions beside a member that its peers do not reach, while clients do."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from kvclient import Client
+from kvclient.archive.phases import read_part
+from raftkvctl.__main__ import run
+from tests.integration.daemon.test_standby import (
+    copies_of,
+    standby_command,
+    standby_of,
+    time_of,
+    wait_equal,
+)
+from tests.kit.engines import engine
+from tests.kit.relayed_cluster import RelayedCluster
+from tests.kit.servers import Cluster
+from tests.kit.switchboard import Switchboard
+from tests.kit.waiting import wait_for
+
+ENGINES = [engine("raftkv"), engine("etcd"), engine("newest")]
+
+
+def strand_last(cluster: RelayedCluster) -> None:
+    """Cut its last member off, and wait until that one knows no leader."""
+    cluster.lead(cluster.members[0])
+    cluster.cut_off(cluster.members[-1])
+    with cluster.client(cluster.endpoints[-1:]) as stale:
+        wait_for(lambda: not stale.status().leader_id, 20, "it is alone")
+
+
+def promote(standby: Cluster, client: Client) -> None:
+    """As often as it takes."""
+    wait_for(
+        lambda: read_part(client).phase == "primary" or not standby_command(standby, "promote"),
+        20,
+        "it is promoted",
+    )
+
+
+@contextmanager
+def balanced(engine: str, folder: Path) -> Iterator[tuple[Client, Switchboard, str, Cluster]]:
+    """(client of a primary, its load balancer, URL of a stale member, standby)."""
+    with (
+        RelayedCluster(engine, folder) as primary,
+        primary.client(primary.endpoints[:1]) as source,
+        Switchboard(primary.endpoints[0]) as address,
+    ):
+        source.user_add("dismissed", "secret")
+        source.put("a", "1")
+        with primary.client(primary.endpoints[-1:]) as last:
+            assert last.get("a") == b"1"
+        strand_last(primary)
+        with standby_of(primary, folder / "standby", 1, "--follow", address.url) as standby:
+            wait_for(lambda: not standby_command(standby, "promote", "--dry-run"), 20, "ready")
+            yield source, address, primary.endpoints[-1], standby
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_promotion_takes_no_users_from_a_stale_member(engine: str, tmp_path: Path) -> None:
+    """Their snapshot comes over a connection of its own, and their changes have no revision."""
+    with balanced(engine, tmp_path) as (source, address, stale, standby):
+        is_first = iter([True])
+
+        def dismiss(data: bytes) -> bool:
+            if b"/HandOver" in data and next(is_first, False):
+                source.user_delete("dismissed")
+                address.balance(stale)
+            return False
+
+        address.switch(stale, dismiss)
+        standby_command(standby, "promote")
+        address.switch(source.endpoints[0])
+        with standby.client() as client:
+            promote(standby, client)
+            assert not client.user_list()
+
+
+@pytest.mark.parametrize("engine", ENGINES[1:])
+def test_a_promotion_takes_no_list_of_leases_from_a_stale_member(
+    engine: str, tmp_path: Path
+) -> None:
+    """etcd makes it without a quorum."""
+    with balanced(engine, tmp_path) as (source, address, stale, standby):
+        source.lease_grant(600, lease_id=5)
+        with Switchboard(stale) as detour, standby.client() as client:
+            sent = bytearray()
+
+            def is_listing(data: bytes) -> bool:
+                sent.extend(data)
+                return b"/HandOver" in sent and b"/LeaseLeases" in data
+
+            detour.switch(source.endpoints[0], lambda data: b"/Range" in data)
+            address.switch(detour.url, is_listing)
+            promote(standby, client)
+            assert time_of(client, 5) == 600
+
+
+def test_a_retirement_that_is_over_costs_no_copy_and_no_wrong_advice(tmp_path: Path) -> None:
+    with (
+        RelayedCluster("raftkv", tmp_path) as primary,
+        primary.client(primary.endpoints[:1]) as source,
+        primary.client(primary.endpoints[-1:]) as stale,
+        Switchboard(primary.endpoints[0]) as address,
+    ):
+        source.put("a", "1")
+        assert standby_command(primary, "retire") == 0
+        wait_for(lambda: read_part(stale).phase == "retired", 20, "the last member knows")
+        strand_last(primary)
+        assert standby_command(primary, "promote", "--force") == 0
+        source.put("a", "2")
+        with (
+            standby_of(primary, tmp_path / "standby", 1, "--follow", address.url) as standby,
+            standby.client() as client,
+        ):
+            wait_equal(client, source)
+            standby.kill()
+            address.switch(primary.endpoints[-1])
+            standby.start_members()
+            wait_for(lambda: "has retired" in read_part(client).error, 20, "it says what it hears")
+            assert "no quorum confirms" in read_part(client).error
+            primary.relays.conditions.cut = set()
+            source.put("a", "3")
+            wait_equal(client, source)
+            assert copies_of(standby) == 1
+
+
+def test_a_member_that_missed_the_promotion_sends_no_lease_to_the_old_primary(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / "standby").mkdir()
+    with Cluster("raftkv", tmp_path) as primary, primary.client() as source:
+        flags = ("--follow", primary.endpoints[0])
+        source.put("a", "1", lease=source.lease_grant(600, lease_id=5).lease_id)
+        with RelayedCluster("raftkv", tmp_path / "standby", flags=flags) as standby:
+            with standby.client(standby.endpoints[-1:]) as last:
+                wait_equal(last, source)
+            strand_last(standby)
+            assert standby_command(standby, "promote") == 0
+            with standby.client(standby.endpoints[::-1]) as client:
+                assert client.lease_keep_alive(5) == 600
+
+
+def test_the_command_line_finds_the_leader_of_an_old_primary_behind_a_stale_member(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The first endpoint still takes its cluster for a primary, and the second one does not lead."""
+    (tmp_path / "old").mkdir()
+    with (
+        Cluster("raftkv", tmp_path) as new,
+        new.client() as source,
+        RelayedCluster("raftkv", tmp_path / "old", flags=("--follow", new.endpoints[0])) as old,
+        old.client(old.endpoints[:1]) as client,
+        old.client(old.endpoints[-1:]) as stale,
+    ):
+        command = ["--endpoints", ",".join(old.endpoints[::-1]), "standby"]
+        wait_for(lambda: read_part(stale).phase == "following", 20, "it is filled")
+        assert standby_command(old, "promote", "--force") == 0
+        stale.put("a", "given up")
+        strand_last(old)
+        assert standby_command(old, "retire") == 0
+        wait_for(lambda: "is empty" in read_part(client).error, 20, "its leader copies nothing")
+        assert run([*command, "status"]) == 0
+        assert "problem: the primary is empty" in capsys.readouterr().out
+        source.put("a", "1")
+        wait_equal(client, source)
+        wait_for(lambda: not run([*command, "promote", "--dry-run"]), 20, "it is ready")
+        with Switchboard(old.endpoints[0]) as leader:
+
+            def cut_off_once_found(data: bytes) -> bool:
+                if b"/StandbyStatus" in data:
+                    leader.balance(old.endpoints[-1])
+                return False
+
+            leader.switch(old.endpoints[-1], cut_off_once_found)
+            command[1] = f"{leader.url},{old.endpoints[0]}"
+            assert run([*command, "promote"]) == 0
