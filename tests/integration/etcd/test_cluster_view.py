@@ -15,8 +15,9 @@ from etcd_charm.cluster.facts import ClusterView
 from etcd_charm.cluster.interfaces.consumers import list_client_pairs, list_client_urls
 from etcd_charm.workload import cluster_view, upkeep
 from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.backups import v2_keys
 from etcd_charm.workload.machine.paths import Paths
-from kvclient import Client
+from kvclient import Client, ClientTLS
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster, command_of, free_ports
@@ -177,3 +178,14 @@ def test_a_standby_without_a_quorum_still_shows_its_members(
             view = look(cluster)
     assert not view.has_quorum
     assert [member.name for member in view.members if member.is_reachable] == ["m1"]
+
+
+def test_an_etcd_without_a_quorum_gives_its_keys_of_v2_to_a_snapshot(tmp_path: Path) -> None:
+    if command_of("etcd") is None:
+        pytest.skip("etcd is not installed")
+    with Cluster("etcd", tmp_path, size=2) as cluster:
+        url, tls = cluster.members[0].client_url, ClientTLS()
+        assert v2_keys.write_if_served(url, tls, {"nodes": [{"key": "/a", "value": "1"}]})
+        cluster.members[1].kill()
+        tree = v2_keys.read_tree(url, tls) or {}
+    assert list(v2_keys.list_writes(tree)) == [("/a", {"value": "1"})]

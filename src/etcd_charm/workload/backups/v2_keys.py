@@ -28,15 +28,19 @@ def connect(url: str, tls: ClientTLS, timeout_s: float = TIMEOUT_S) -> http.clie
     return http.client.HTTPSConnection(host, port, timeout=timeout_s, context=context)
 
 
-def read_tree(url: str, tls: ClientTLS) -> dict[str, Any] | None:
+def read_tree(url: str, tls: ClientTLS, *, quorum: bool = True) -> dict[str, Any] | None:
     """Return the root node with everything below it, or `None` where v2 is not served.
 
+    A member without a quorum gives what it has, as in its snapshot of v3: that may be the last copy.
+
     Raises:
-        Retry: the member does not answer, or has no quorum.
+        Retry: the member does not answer.
     """
     connection = connect(url, tls)
     try:
-        connection.request("GET", "/v2/keys/?recursive=true&sorted=true&quorum=true")
+        connection.request(
+            "GET", f"/v2/keys/?recursive=true&sorted=true&quorum={json.dumps(quorum)}"
+        )
         answer = connection.getresponse()
         body = answer.read()
     except (OSError, http.client.HTTPException) as error:
@@ -45,6 +49,8 @@ def read_tree(url: str, tls: ClientTLS) -> dict[str, Any] | None:
         connection.close()
     if answer.status == http.client.NOT_FOUND:
         return None
+    if quorum and answer.status == http.client.INTERNAL_SERVER_ERROR:
+        return read_tree(url, tls, quorum=False)
     if answer.status != http.client.OK:
         raise Retry(f"the v2 keys cannot be read: status {answer.status}")
     node: dict[str, Any] = json.loads(body)["node"]
