@@ -128,3 +128,25 @@ def test_units_that_lost_their_data_and_the_quorum_can_be_removed(seed: int) -> 
     settle(world)
     assert is_converged(world), explain(seed, world)
     assert not world.list_lost(), explain(seed, world)
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 5))
+def test_the_only_copy_does_not_leave_units_that_lost_their_data(seed: int) -> None:
+    world = World(seed, leader_hears_itself=seed % 2 == 0)
+    world.faults = False
+    for _ in range(3 + seed % 3):
+        world.add_unit()
+    settle(world)
+    world.write()
+    holder = next(unit for unit in world.staying if unit.name != world.leader)
+    for unit in world.staying:
+        if unit is not holder:
+            world.lose_data(unit)
+    world.remove_unit(holder)
+    for _ in range(400):
+        world.step()
+    assert not holder.is_dead, explain(seed, world)
+    world.rebuild()
+    settle(world)
+    assert is_converged(world), explain(seed, world)
+    assert not world.list_lost(), explain(seed, world)

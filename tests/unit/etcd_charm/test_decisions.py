@@ -13,6 +13,7 @@ from etcd_charm.cluster.facts import (
     MemberId,
     MemberView,
     PeerUnit,
+    Rebuild,
     Turn,
     UnitName,
 )
@@ -442,11 +443,11 @@ def test_removal_is_advised_only_if_the_cluster_does_without_the_storage(data, s
     assert ("remove the unit" in plan.blocked) == is_spare
 
 
-def test_a_lost_quorum_is_left_only_if_the_others_can_have_one_again():
-    silent = [member(number, is_reachable=False) for number in (1, 2)]
-    seen = view(member(0), *silent, has_quorum=False)
-    assert decide_leave(dying(1, 2, view=seen)).farewell is Farewell.ABANDON
-    assert decide_leave(dying(1, 3, view=seen)).farewell is Farewell.RETRY
+def test_a_rebuild_lets_no_unmounted_log_go_before_it_has_a_survivor():
+    known = dying(1, 2, engine=EngineFacts(data=DataState.UNMOUNTED), rebuild=Rebuild("r"))
+    assert decide_leave(known).farewell is Farewell.RETRY
+    named = dataclasses.replace(known, rebuild=Rebuild("r", UnitName("etcd/1")))
+    assert decide_leave(named).farewell is Farewell.STOP
 
 
 def test_a_removal_is_known_when_every_answer_shows_it():

@@ -159,10 +159,14 @@ def test_a_removal_that_would_lose_the_quorum_fails_the_hook(bench):
     assert b.engine.is_running, "it goes on serving"
 
 
-def test_a_lost_quorum_does_not_hold_the_unit(bench):
+def test_a_lost_quorum_holds_the_unit_as_long_as_it_has_data(bench):
     b, state = leaver(bench, "etcd1", "etcd2")
     for member in list(b.engine.cluster.members.values())[1:]:
         member.is_running = False
+    with pytest.raises(testing.errors.UncaughtCharmError, match="only copy"):
+        b.run(b.context.on.stop(), state)
+    assert b.engine.is_running
+    b.engine.data = DataState.NEW
     b.run(b.context.on.stop(), state)
     assert b.engine.stopped == 1
     assert len(b.engine.cluster.members) == 3, "the ghost rule finishes it"

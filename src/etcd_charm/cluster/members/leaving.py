@@ -13,9 +13,10 @@ A member without room to write answers, so the engine counts it and allows a rem
 nothing is committed any more. The leaver serves until there is room, or until that member has left.
 Other leavers count as gone, because they may be asking for their removal at this very moment.
 
-Storage that is not mounted may hold writes that no running member has, so its unit leaves only beside
-a quorum. Detached storage outlives the unit, and Juju attaches none to a unit that leaves: waiting
-would bring no vote back. The same holds for a member whose data is lost.
+Without a quorum nothing proves that the silent members still have their data. So a unit with data waits
+for a quorum or a rebuild, also if its storage is not mounted. Detached storage outlives the unit, and
+Juju attaches none to a unit that leaves: waiting would bring no vote back. The same holds for a member
+whose data is lost.
 
 A restore records its outcome in the databag of the application, which Juju writes only when a hook
 succeeds. A leaver that takes part in a restore therefore fails its teardown hook. Juju runs
@@ -61,7 +62,7 @@ class Farewell(enum.Enum):
     STAY = "serve until others can do without it: it has the only copy, or they have no room"
     START = "start the engine: the cluster needs its vote to remove it"
     TAKE_PART = "a restore or a rebuild needs this unit: fail the hook, and let a timer finish it"
-    ABANDON = "the quorum is lost already: stop, and leave the entry to the ghost rule"
+    ABANDON = "it has neither data nor a quorum: stop, and leave the entry to the ghost rule"
     RETRY = "the cluster cannot answer now, though a majority may be alive"
 
 
@@ -116,7 +117,7 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if must_take_part(facts):
         reason = "a restore or a rebuild under way needs this unit: Juju repeats the hook"
         return LeaveDecision(Farewell.TAKE_PART, reason=reason)
-    if facts.restore is not None or facts.rebuild is not None:
+    if facts.restore is not None or (facts.rebuild is not None and facts.rebuild.unit):
         return LeaveDecision(Farewell.STOP, reason="a restore or a rebuild replaces the members")
     if facts.engine.data is DataState.FOREIGN:
         return LeaveDecision(Farewell.STOP, reason="its data is not this cluster's")
@@ -125,6 +126,8 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if facts.engine.data is DataState.UNMOUNTED and not has_quorum:
         reason = "the cluster has no quorum without its storage, which is not mounted: mount it"
         return LeaveDecision(Farewell.RETRY, reason=reason)
+    if facts.rebuild is not None:
+        return LeaveDecision(Farewell.STOP, reason="it has no log for the rebuild")
     has_run = facts.engine.data is DataState.OURS and not facts.engine.is_homeless
     if not has_run and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
@@ -151,9 +154,10 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
     if not view.has_quorum:
         if len(reachable) > len(view.voters) // 2:
             return LeaveDecision(Farewell.RETRY, own.member_id, reason="no Raft leader now")
-        if _can_spare(facts, view, own):
-            return LeaveDecision(Farewell.ABANDON, own.member_id, reason="the quorum is lost")
-        reason = "without this member the others can never have a quorum again: start them first"
+        reason = (
+            "the cluster has no quorum, and the only copy of the data may be here: start the other "
+            "members, or run rebuild-cluster"
+        )
         return LeaveDecision(Farewell.RETRY, own.member_id, reason=reason)
     if full := facts.list_full_after_leaving(own):
         reason = (
@@ -172,13 +176,6 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
     if view.leader_id == own.member_id and survivors:
         heir = survivors[0].member_id
     return LeaveDecision(Farewell.LEAVE, own.member_id, heir, helpers, facts.serving_url)
-
-
-def _can_spare(facts: Facts, view: ClusterView, own: MemberView) -> bool:
-    """Whether the members of units that stay are a majority once all of them run."""
-    staying = {name_member(unit) for unit in facts.units_alive}
-    others = [v for v in view.voters if v.name in staying and v.member_id != own.member_id]
-    return len(others) > len(view.voters) // 2
 
 
 def describe_stay(facts: Facts) -> str:
