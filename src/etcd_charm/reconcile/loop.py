@@ -84,6 +84,8 @@ class Reconciler:
         self._app_report: status.Report | None = None
         self._look: tuple[JujuFacts, Facts] | None = None
         self._is_pausing = False
+        self._is_timed = False
+        """Whether the last plan has set a timer, which no later one may replace."""
 
     @property
     def unit(self) -> str:
@@ -281,7 +283,7 @@ class Reconciler:
             return self._report_problems(juju)
         self._publisher.open_ports(juju.settings)
         self._workload.occupy(juju.unit)
-        flaw = self._install(juju.settings.engine)
+        flaw = self._install(juju)
         wanted = juju.describe_wanted()
         prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
         is_silent = self._charm.model.juju_version >= SILENT_RESETS
@@ -295,19 +297,20 @@ class Reconciler:
             flaw = flaw or prepared.flaw or problem
         self._workload.save_flaw(flaw)
         if flaw and report.level is status.Level.ACTIVE:
-            self._workload.schedule_wake(juju.unit, MACHINE_S, flaw)
+            if not self._is_timed:
+                self._workload.schedule_wake(juju.unit, MACHINE_S, flaw)
             return status.Report(status.Level.BLOCKED, flaw)
         return report
 
-    def _install(self, engine: str) -> str:
+    def _install(self, juju: JujuFacts) -> str:
         """Install the engine; return what is wrong with a new one while the present one does.
 
         Raises:
             NeedsOperator: there is none.
         """
-        flaw = ""
+        engine, flaw = juju.settings.engine, ""
         try:
-            version = self._workload.install(engine, self._fetch_supplies(engine))
+            version = self._workload.install(engine, self._fetch_supplies(juju))
         except NeedsOperator as need:
             version, flaw = self._workload.read_version(engine), str(need)
             if not version:
@@ -362,7 +365,8 @@ class Reconciler:
         facts = look_at_bucket(self._charm, self._workload, facts)
         catch_up(self._workload, facts)
         report = self._report_on(facts, plan)
-        if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
+        self._is_timed = plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER
+        if plan.waiting is not None and self._is_timed:
             waiting = plan.waiting
             self._workload.schedule_wake(juju.unit, waiting.after_s, waiting.reason)
         elif problem := (
@@ -460,12 +464,12 @@ class Reconciler:
         """Return what Juju says, for actions and teardown hooks."""
         return gather(self._charm, self._goal_state, self._workload)
 
-    def _fetch_supplies(self, engine: str) -> Supplies:
-        """Return the attached programs of an engine."""
-        model = self._charm.model
+    def _fetch_supplies(self, juju: JujuFacts) -> Supplies:
+        """Return the attached programs of the engine."""
+        model, engine = self._charm.model, juju.settings.engine
         found = {name: fetch_resource(model, name) for name in ENGINE_RESOURCES[engine]}
         files = {name: path for name, path in found.items() if path is not None}
-        return Supplies(self._charm.app.name, files)
+        return Supplies(self._charm.app.name, files, has_peers=len(juju.units) > 1)
 
 
 def make_token() -> str:

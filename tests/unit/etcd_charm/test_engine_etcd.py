@@ -98,13 +98,13 @@ class Releases:
         self.engine, self.folder, self.cluster = EtcdEngine(paths), folder, ""
         self.members = frozenset({1, 2})
 
-    def attach(self, version):
+    def attach(self, version, *, has_peers=False):
         files = {name: self.folder / f"{name}-{version}" for name in ("etcd", "etcdctl")}
         for file in files.values():
             file.write_bytes(
                 Path(shutil.which("true") or "").read_bytes() + f" {version}".encode()
             )
-        return self.engine.install(Supplies("store", files))
+        return self.engine.install(Supplies("store", files, has_peers))
 
     def run(self, words, **_):
         if words[0] == "sync":
@@ -162,6 +162,15 @@ def test_a_sole_member_skips_versions_and_goes_back_to_none(releases):
     releases.members = frozenset({1})
     with pytest.raises(NeedsOperator):
         releases.attach("3.4.23")
+    assert releases.attach("3.7.4") == "3.7.4"
+
+
+def test_a_member_that_a_restore_or_a_loss_leaves_alone_takes_no_refused_etcd(releases):
+    releases.members = frozenset({1})
+    for has_peers in (True, False):
+        with pytest.raises(NeedsOperator):
+            releases.attach("3.7.4", has_peers=has_peers)
+    releases.attach("3.5.1")
     assert releases.attach("3.7.4") == "3.7.4"
 
 
@@ -239,6 +248,15 @@ def test_a_unit_without_an_etcd_says_what_to_type(bench):
     state = testing.State(config={"engine": "etcd"}, relations={testing.PeerRelation("cluster")})
     state = b.run(b.context.on.install(), state)
     assert state.unit_status == testing.BlockedStatus(b.engine.lacks)
+
+
+def test_a_refused_etcd_delays_no_timer_of_the_plan(bench):
+    b = bench()
+    state = b.found()
+    b.engine.lacks = "the cluster cannot go to this etcd"
+    state = b.run(b.context.on.config_changed(), change(state, config={"management_port": 2390}))
+    assert state.unit_status == testing.BlockedStatus(b.engine.lacks)
+    assert b.engine.wakes[-1][0] == 1
 
 
 def test_the_engine_cannot_be_changed_once_there_is_a_cluster(bench):

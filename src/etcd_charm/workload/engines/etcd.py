@@ -44,6 +44,8 @@ UTILITY_VERSION: Final = (3, 6)
 """From here on etcdctl restores no snapshots."""
 KEPT_VERSIONS: Final = 2
 CLUSTER_VERSION_FILE: Final = "cluster-version"
+REFUSED_FILE: Final = "refused"
+"""The version that was refused beside other units, until one that fits is attached."""
 RESTORE_TIMEOUT_S: Final = 1800.0
 VERSION_TIMEOUT_S: Final = 5.0
 _MACHINES: Final = {"x86_64": 62, "aarch64": 183, "ppc64le": 21, "s390x": 22, "riscv64": 243}
@@ -102,8 +104,9 @@ class EtcdEngine(Engine):
         version = str(json.loads((target / "complete").read_text())["version"])
         cluster = self._keep_cluster_version(version)
         if cluster and self.mark.is_file() and self._current.resolve() != target.resolve():
-            self._demand_step(cluster, version, supplies.application)
+            self._demand_step(cluster, version, supplies)
         self._switch(target)
+        (self._paths.etcd_versions / REFUSED_FILE).unlink(missing_ok=True)
         return version
 
     def _keep_cluster_version(self, wanted: str) -> str:
@@ -124,19 +127,27 @@ class EtcdEngine(Engine):
                 host.write_file(note, said, mode=0o644)
         return said or noted
 
-    def _demand_step(self, cluster: str, version: str, application: str) -> None:
+    def _demand_step(self, cluster: str, version: str, supplies: Supplies) -> None:
         """Refuse an etcd that does not fit the cluster.
 
         The cluster's version stays the former one until all members have the next, so a rollout can be
-        taken back. The present minor version is always allowed, and a sole member may take any later one.
+        taken back. The present minor version is always allowed, and a sole unit may take any later one.
+        What was refused stays so when a restore, a rebuild or a removal leaves this member alone.
 
         Raises:
             NeedsOperator: names the versions that will do.
         """
-        wanted, misfit = parse_version(version), find_misfit(cluster, version, application)
+        wanted, misfit = (
+            parse_version(version),
+            find_misfit(cluster, version, supplies.application),
+        )
         if not misfit or wanted == self._read_version():
             return
-        if wanted < parse_version(cluster) or not self._is_alone():
+        refused = self._paths.etcd_versions / REFUSED_FILE
+        if supplies.has_peers:
+            host.write_file(refused, version, mode=0o644)
+        is_refused = host.has_content(refused, version)
+        if is_refused or wanted < parse_version(cluster) or not self._is_alone():
             raise NeedsOperator(misfit)
 
     def _is_alone(self) -> bool:

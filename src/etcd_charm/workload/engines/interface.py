@@ -165,6 +165,8 @@ class Supplies:
     application: str
     files: Mapping[str, Path]
     """Attached resources by name; a placeholder is an empty file."""
+    has_peers: bool = False
+    """The application has other units, whether they are members at the moment or not."""
 
 
 @frozen
