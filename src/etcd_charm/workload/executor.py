@@ -107,6 +107,7 @@ class LocalWorkload(Workload):
         self._target: Path | None = None
         """Storage to which the next restart moves the data."""
         self._fingerprint = ""
+        self._began_s = time.monotonic()
 
     @property
     def _admin(self) -> Admin:
@@ -592,8 +593,9 @@ class LocalWorkload(Workload):
 
     def schedule_wake(self, unit: str, after_s: int, reason: str) -> None:
         logger.info("next hook of this unit in %d s: %s", after_s, reason)
+        hook_s = time.monotonic() - self._began_s
         try:
-            service.schedule_wake(unit, self._paths.charm, after_s)
+            service.schedule_wake(unit, self._paths.charm, after_s, hook_s=hook_s)
         except host.ProgramFailed as error:
             raise Retry(f"no timer: {error}") from error
 

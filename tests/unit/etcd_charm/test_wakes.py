@@ -64,3 +64,13 @@ def test_without_an_answer_of_systemd_the_timer_is_set(systemd, monkeypatch):
     systemd.is_listable = False
     service.schedule_wake("etcd/0", CHARM, 5)
     assert systemd.delays == ["--on-active=5"]
+
+
+@pytest.mark.parametrize(("fired", "delay"), [(1, 5), (2, 160)])
+def test_no_timer_fires_within_the_slow_hook_of_a_wake_that_waits(
+    systemd, monkeypatch, fired, delay
+):
+    monkeypatch.setenv("JUJU_DISPATCH_PATH", "hooks/cluster_wake")
+    systemd.fired = fired
+    service.schedule_wake("etcd/0", CHARM, 5, hook_s=40)
+    assert systemd.delays == [f"--on-active={delay}"]

@@ -29,7 +29,9 @@ LAST_LINES = 100
 WAKE_TRIES = 60
 WAKE_RETRY_S = 10
 BEHIND_ANOTHER_S = 30
-"""Only counts if the wake before it was about to end; longer than a hook takes on a busy machine."""
+"""Only counts if the wake before it was about to end."""
+BEHIND_HOOKS = 4
+"""On a busy machine that delay is so many times what this hook has taken: it has to outlast the next."""
 WATCH = "etcd-watch"
 """The service that watches the engine's connections for members that are gone."""
 ASK_S = 20
@@ -275,7 +277,7 @@ def cancel_wakes(unit: str) -> None:
         host.run_program(["systemctl", "stop", f"{name_wake(unit, '*')}.timer"])
 
 
-def schedule_wake(unit: str, charm: Path, after_s: int) -> None:
+def schedule_wake(unit: str, charm: Path, after_s: int, *, hook_s: float = 0.0) -> None:
     """Run a hook of this unit after a while, instead of any timer set before.
 
     An agent runs commands before hooks of relations. On a busy machine, where hooks take longer
@@ -284,7 +286,7 @@ def schedule_wake(unit: str, charm: Path, after_s: int) -> None:
     """
     cancel_wakes(unit)
     if count_fired_wakes(unit) > is_wake():
-        after_s = max(after_s, BEHIND_ANOTHER_S)
+        after_s = max(after_s, BEHIND_ANOTHER_S, int(BEHIND_HOOKS * hook_s))
     host.run_program(
         [
             "systemd-run",
