@@ -339,3 +339,10 @@ def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():
 def test_a_leader_that_leaves_with_data_begins_no_rebuild():
     assert "fetch a snapshot" in find_obstacle(facts(1, is_dying=True))
     assert not find_obstacle(facts(1, is_dying=True, engine=EngineFacts()))
+
+
+def test_a_member_that_may_complete_the_quorum_from_a_new_address_keeps_its_data():
+    lost = (member(number, is_reachable=False) for number in (5, 6))
+    plan = decide(facts(1, view=view(member(1), *lost)))
+    assert not plan.steps
+    assert "this unit's vote" in plan.waiting.reason

@@ -221,6 +221,10 @@ def decide_membership(facts: Facts) -> Plan:
         if any(one.takes_part and facts.serving_url in one.client_urls for one in view.members):
             reason = "its member is still listed under a former unit's name"
             return Plan(waiting=Waiting(reason, WokenBy.TIMER, PROMOTE_SOON_S))
+        if sum(voter.takes_part for voter in view.voters) <= len(view.voters) // 2:
+            # etcd votes from a new address before the list has its name, or where clients reach it.
+            reason = "waiting for more members to answer: the quorum may rest on this unit's vote"
+            return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
         return _decide_removed()
     return _decide_own_change(facts, member) or decide_for_others(facts, view)
 
