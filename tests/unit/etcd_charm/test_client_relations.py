@@ -195,6 +195,17 @@ def test_a_wake_whose_grant_was_refused_is_followed_by_one_that_grants_nothing(b
     assert app.read(b.wake(state))["username"] == "app"
 
 
+def test_secrets_of_a_refused_grant_go_with_their_relation(bench):
+    b = bench()
+    app = Requirer(0)
+    before = relate(b, b.found(), app, hooks=2)
+    made = b.wake(before).secrets - before.secrets
+    left = {dataclasses.replace(secret, remote_grants={}) for secret in made}
+    state = change(before, secrets={*before.secrets, *left})
+    state = b.run(b.context.on.relation_broken(state.get_relation(app.relation.id)), state)
+    assert (len(left), len(state.secrets)) == (2, len(before.secrets))
+
+
 def test_other_members_have_to_let_it_in_first(bench):
     b = bench(units={"etcd/0": "active", "etcd/1": "active"})
     state = b.found()

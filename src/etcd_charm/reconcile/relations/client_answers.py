@@ -11,7 +11,8 @@ What is refused is said in the relation's databag, where both sides read it.
 Only a wake grants a secret. Juju 3.6 fails a hook that grants one by a relation that is being removed,
 and no hook can tell that it is. Juju would repeat that hook for ever, before relation-broken. A wake
 that fails leaves no unit in error. The next one finds its secrets and only removes them: systemd repeats
-wakes that fail, and Juju runs those before the hooks of relations.
+wakes that fail, and Juju runs those before the hooks of relations. If relation-broken comes first, the
+secrets go with the record of their grant.
 """
 
 from collections.abc import Iterable
@@ -91,6 +92,10 @@ class ClientAnswers:
         clients = list_relations(self._charm.model, ENDPOINT)
         live = {str(client.id) for client in clients}
         credentials.forget_client_secrets(self._charm.model, bag, live)
+        for grant in juju.grants:
+            if str(grant.relation_id) not in live:
+                key = f"{grant.relation_id}/{grant.request_id}"
+                credentials.drop_unrecorded(self._charm.model, _list_new(bag, key, "user", "tls"))
         if not (juju.client_requests or juju.grants or juju.clients_gone):
             return None
         try:
@@ -171,8 +176,7 @@ class ClientAnswers:
 
     def _may_tell(self, bag: ops.RelationDataContent, key: str, *names: str) -> bool:
         """Whether secrets are granted already, or this hook may grant them; else ask for a wake."""
-        known = bags.decode_object(bag, bags.CLIENT_SECRETS)
-        new = {f"{key}/{name}" for name in names} - set(known)
+        new = _list_new(bag, key, *names)
         if not new or (self.is_wake and not credentials.drop_unrecorded(self._charm.model, new)):
             return True
         self.needs_wake = True
@@ -213,6 +217,11 @@ class ClientAnswers:
             user_secret=secrets["user"],
             tls_secret=secrets["tls"],
         )
+
+
+def _list_new(bag: ops.RelationDataContent, key: str, *names: str) -> set[str]:
+    """Return the places of those secrets of a request that no hook has recorded."""
+    return {f"{key}/{name}" for name in names} - set(bags.decode_object(bag, bags.CLIENT_SECRETS))
 
 
 def _has_user(grant: ClientGrant, juju: JujuFacts, facts: Facts) -> bool:
