@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import argparse
 import time
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
+from etcdwire.data_classes import frozen
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, RequestError, Unavailable
@@ -26,6 +28,7 @@ MAY_RETIRE: Final = (
     "the request was sent, so this cluster may have retired or may still retire: `standby status` tells. "
     "At a member whose disk is full the request waits until there is room"
 )
+_STANDBY_PHASES: Final = ("copying", "following")
 _Answer = TypeVar("_Answer", bound=Message)
 
 
@@ -55,79 +58,108 @@ def add_commands(
             )
 
 
-def _prefer_led_member(client: Client) -> bool:
-    """Go on with a member that knows a leader, as others may have missed a promotion; False if none does."""
-    with suppress(RequestError):  # the user may lack the right to ask
-        for _ in client.endpoints:
-            if client.status().leader_id:
-                break
-            client.next_endpoint()
-        else:
-            return False
-    return True
+@frozen
+class _Member:
+    """One that has answered, and what it said of its cluster's part."""
+
+    url: str
+    part: m.StandbyStatusResponse
+    knows_leader: bool
+
+    @property
+    def cluster_id(self) -> int:
+        return self.part.header.cluster_id if self.part.header is not None else 0
 
 
-def _find_reader(options: Options) -> tuple[Options, m.StandbyStatusResponse]:
-    """The member that reads the primary, if there is one, and what it says."""
+def _ask_member(client: Client) -> _Member:
+    part = client.call(
+        m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
+    )
+    url, knows_leader = client.preferred_endpoint, True
+    with suppress(KvClientError):  # the user may lack the right to ask
+        knows_leader = part.is_reader or bool(client.status(url).leader_id)
+    return _Member(url, part, knows_leader)
+
+
+def _ask_first(options: Options) -> _Member:
+    """A command is for the cluster of this member: endpoints may name both a primary and its standby."""
     with connect(options) as client:
-        is_led = _prefer_led_member(client)
-        answer = client.call(
-            m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
-        )
-        options = _begin_with(options, client.preferred_endpoint)
-        if answer.is_reader:
-            return options, answer
-        if answer.phase in ("copying", "following"):
-            answer.error = NO_READER
-        elif not is_led:
-            answer.error = NO_LEADER
-            return options, answer
-        elif answer.phase != "retired":  # the leader of such a one may say why it makes no copy
-            return options, answer
-        urls = [
-            url for member in client.member_list(linearizable=False) for url in member.client_urls
-        ]
+        return _ask_member(client)
+
+
+def _give_up(error: Unavailable) -> None:
+    raise error
+
+
+def _ask_each(options: Options, urls: Iterable[str], cluster_id: int) -> Iterator[_Member]:
+    """The members of a cluster that answer at the first attempt."""
     for url in urls:
         try:
             with connect(options, url) as client:
-                found = client.call(
-                    m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
-                )
+                client.on_retry = _give_up
+                member = _ask_member(client)
         except KvClientError:
             continue
-        if found.is_reader and _cluster_of(found) == _cluster_of(answer):
-            return _begin_with(options, url), found
-    return options, answer
+        if member.cluster_id == cluster_id:
+            yield member
 
 
-def _begin_with(options: Options, url: str) -> Options:
-    """The other endpoints stay: this member may be cut off by now."""
-    return replace(options, endpoints=(url, *options.endpoints))
+def _ask_endpoints(options: Options, first: _Member) -> Iterator[_Member]:
+    """This member, and the others of its cluster among the endpoints."""
+    yield first
+    others = (url for url in map(options.url_of, options.endpoints) if url != first.url)
+    yield from _ask_each(options, others, first.cluster_id)
 
 
-def _cluster_of(answer: m.StandbyStatusResponse) -> int:
-    return answer.header.cluster_id if answer.header is not None else 0
+def _find_reader(options: Options, first: _Member) -> _Member:
+    """The member that reads the primary; else one that knows a leader, as others may be out of date."""
+    member = next((one for one in _ask_endpoints(options, first) if one.knows_leader), first)
+    # The leader of a cluster that has retired may say why it makes no copy.
+    may_follow = member.part.phase == "retired" and member.knows_leader
+    if member.part.is_reader or not (may_follow or member.part.phase in _STANDBY_PHASES):
+        return member
+    try:
+        with connect(options, member.url) as client:
+            listed = client.member_list(linearizable=False)
+    except RequestError:  # unlike the status, the list needs a user
+        if not may_follow:
+            raise
+        return member
+    urls = (url for one in listed for url in one.client_urls)
+    others = _ask_each(options, urls, first.cluster_id)
+    return next((one for one in others if one.part.is_reader), member)
 
 
 def _ask_reader(
     options: Options, method: bytes, request: Message, response: type[_Answer]
 ) -> _Answer:
-    """Ask the member that reads the primary; while a leader is elected there is none."""
-    deadline = time.monotonic() + ELECTION_S
+    """Ask the member that reads the primary; while a leader is elected there is none.
+
+    It is the client's only endpoint: each of several would have only its share of the time.
+    """
+    patient = replace(options, timeout_s=max(options.timeout_s, PROMOTE_TIMEOUT_S))
+    first = _ask_first(options)
+    deadline = time.monotonic() + max(options.timeout_s, ELECTION_S)
     while True:
-        found, _ = _find_reader(options)
-        patient = replace(found, timeout_s=max(options.timeout_s, PROMOTE_TIMEOUT_S))
         try:
-            with connect(patient) as client:
+            with connect(patient, _find_reader(options, first).url) as client:
+                client.on_retry = _give_up
                 return client.call(m.SERVICE + method, request, response, is_write=True)
-        except RequestError as error:
-            if error.message != m.LEADER_ONLY or time.monotonic() > deadline:
+        except KvClientError as error:
+            is_undone = isinstance(error, Unavailable) and not error.is_ambiguous
+            if not (is_undone or error.message == m.LEADER_ONLY) or time.monotonic() > deadline:
                 raise
         time.sleep(RETRY_S)
+        first = next(_ask_each(options, (first.url, *options.endpoints), first.cluster_id), first)
 
 
 def _status(options: Options, _: argparse.Namespace) -> int:
-    answer = _find_reader(options)[1]
+    member = _find_reader(options, _ask_first(options))
+    answer = member.part
+    if answer.phase in _STANDBY_PHASES and not answer.is_reader:
+        answer.error = NO_READER
+    elif not member.knows_leader:
+        answer.error = NO_LEADER
     printing.show(options, answer, lambda: print("\n".join(_describe(answer))))
     return 0
 
@@ -182,7 +214,8 @@ def _rehearse(options: Options) -> int:
 
 
 def _retire(options: Options, _: argparse.Namespace) -> int:
-    with connect(options) as client:
+    urls = tuple(member.url for member in _ask_endpoints(options, _ask_first(options)))
+    with connect(replace(options, endpoints=urls)) as client:
         try:
             answer = call_when_prepared(client, b"Retire", m.RetireRequest(), m.RetireResponse)
         except Unavailable as error:

@@ -1,0 +1,79 @@
+"""Which member the commands ``standby`` ask, and for how long."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvclient import Client
+from kvclient.archive.phases import read_part
+from raftkvctl.__main__ import run
+from raftkvctl.cluster import standby as commands
+from raftkvctl.options import Options, connect
+from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.kit.servers import Cluster
+from tests.kit.waiting import wait_for
+
+
+def test_no_command_goes_on_to_another_cluster(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The endpoints name two, and the first one has no quorum."""
+    monkeypatch.setattr(commands, "ELECTION_S", 0)
+    (tmp_path / "other").mkdir()
+    with (
+        Cluster("raftkv", tmp_path, 2) as meant,
+        meant.client() as client,
+        Cluster("raftkv", tmp_path / "other") as other,
+        other.client() as bystander,
+    ):
+        endpoints = ",".join(meant.endpoints + other.endpoints)
+        command = ["--endpoints", endpoints, "standby"]
+        assert standby_command(meant, "retire") == 0
+        assert standby_command(meant, "promote", "--force") == 0
+        meant.members[1].kill()
+        wait_for(lambda: not client.status().leader_id, 20, "it is alone")
+        assert run([*command, "status"]) == 0
+        assert "may be out of date" in capsys.readouterr().out
+        assert run([*command, "retire"]) == 1
+        assert read_part(bystander).phase == "primary"
+        assert standby_command(other, "retire") == 0
+        assert run([*command, "promote", "--force"]) == 1
+        assert read_part(bystander).phase == "retired"
+
+
+def test_a_promotion_shares_its_time_with_no_other_endpoint(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        shares_s = []
+
+        def note_share(options: Options, endpoint: str | None = None) -> Client:
+            made = connect(options, endpoint)
+            shares_s.append(made.share_s)
+            return made
+
+        monkeypatch.setattr(commands, "connect", note_share)
+        endpoints = ",".join(standby.endpoints + primary.endpoints)
+        assert run(["--endpoints", endpoints, "standby", "promote"]) == 0
+        assert shares_s[-1] == commands.PROMOTE_TIMEOUT_S
+
+
+def test_a_cluster_that_has_retired_says_so_without_a_login(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        client.user_add("root", "secret")
+        client.user_grant_role("root", "root")
+        client.auth_enable()
+        assert standby_command(cluster, "retire", "--user=root:secret") == 0
+        assert standby_command(cluster, "status") == 0
+        assert "retired: another cluster took over" in capsys.readouterr().out
