@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvclient import Client
+from kvclient import Client, Unavailable
 from kvclient.archive.phases import read_part
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import (
@@ -120,6 +120,8 @@ def test_a_retirement_that_is_over_costs_no_copy_and_no_wrong_advice(tmp_path: P
             standby.client() as client,
         ):
             wait_equal(client, source)
+            with pytest.raises(Unavailable, match="no leader"):
+                next(stale.watch("a"))
             standby.kill()
             address.switch(primary.endpoints[-1])
             standby.start_members()

@@ -33,7 +33,7 @@ from raftkv.api.access import (
     is_token_ahead,
     when_caught_up,
 )
-from raftkv.api.calls import find_stale_refusal
+from raftkv.api.calls import Confirmation, find_stale_refusal
 from raftkv.api.host import Host
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.watch.cohort import Cohort
@@ -169,9 +169,10 @@ class WatchStream:
             self._host.call_later(0, self._let_go)
 
     def _create(self, request: m.WatchCreateRequest) -> None:
+        is_final, self._is_caught_up = self._is_caught_up, False
         error = find_stale_refusal(self._host)
         if error is not None:
-            self._stream.finish(error)
+            self._refuse_stale(request, error, is_final=is_final)
             return
         revision = self._host.machine.kv.revision
         free_ids = (one for one in count(self._next_id) if one not in self._watchers)
@@ -191,10 +192,8 @@ class WatchStream:
             self._refuse(-1, reason)
             return
         refusal = self._find_refusal(watch_id, key, range_end)
-        is_final, self._is_caught_up = self._is_caught_up, False
         if refusal in _PERHAPS_OUTDATED and not is_final:
-            self._early.appendleft(encode(m.WatchRequest(create_request=request)))
-            self._is_waiting = self._is_caught_up = True
+            self._put_off(request)
             when_caught_up(self._host, self._go_on)
             return
         if refusal:
@@ -224,6 +223,21 @@ class WatchStream:
             self.catch_up_later(watcher)
         else:
             self._host.machine.hub.add(watcher)
+
+    def _put_off(self, request: m.WatchCreateRequest) -> None:
+        """Let a request, and all that follow, wait for ``_go_on``."""
+        self._early.appendleft(encode(m.WatchRequest(create_request=request)))
+        self._is_waiting = self._is_caught_up = True
+
+    def _refuse_stale(
+        self, request: m.WatchCreateRequest, error: ApiError, *, is_final: bool
+    ) -> None:
+        """A retirement may be over, and a client that hears of one asks no other member."""
+        if error.code == Code.UNAVAILABLE or is_final:
+            self._stream.finish(error)
+        else:
+            self._put_off(request)
+            self._host.read(Confirmation(self._go_on, self._stream.finish))
 
     def _find_refusal(self, watch_id: int, key: bytes, range_end: bytes) -> str:
         """Why the caller may not watch this range; empty when it may."""
