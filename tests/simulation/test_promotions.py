@@ -15,6 +15,7 @@ import random
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import cycle
 from pathlib import Path
@@ -25,6 +26,7 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.errors import ApiError, Code
+from etcdwire.messages_auth import AuthRoleAddRequest, HeaderOnly
 from etcdwire.own_services.standby import SERVICE, StandbyStatusResponse, is_stop_mark
 from etcdwire.protobuf import Message, decode, encode
 from kvclient import Client, KvClientError, RequestError, Unavailable
@@ -261,8 +263,14 @@ class PrimarySource(Source):
     def __init__(self, client: PrimaryClient) -> None:
         self.client = client
 
+    def pin(self, seen: m.ResponseHeader) -> Source:
+        return self
+
     def find_compacted(self, known: int) -> int:
         return known
+
+    def save_snapshot(self, path: Path, is_over: Callable[[], bool]) -> None:
+        """See ``World.read_users``."""
 
     def read_lease_times(self, lease_ids: Sequence[int]) -> dict[int, int]:
         found = {lease_id: self.client.lease_time_to_live(lease_id) for lease_id in lease_ids}
@@ -277,9 +285,12 @@ class Standby:
         self.cluster = Cluster(number, world.chance, name)
         self.leader = Leader(self.cluster)
         self.switching: Leader | None = None
+        self.copy()
+
+    def copy(self) -> None:
         self.apply(StandbyCommand(StandbyOp.BEGIN, other="http://p"))
         copied = self.cluster.machine.standby.number
-        source_id = world.primary.cluster_id
+        source_id = self.world.primary.cluster_id
         self.apply(StandbyCommand(StandbyOp.COMPLETE, copied, source_id=source_id, revision=1))
         self.start()
         self.follow()
@@ -385,6 +396,7 @@ class World:
         """What all acknowledged writes make."""
         self.leases: dict[int, int] = {}
         """Seconds by lease that was granted."""
+        self.roles: set[str] = set()
         self.count = 0
         self.depth = 0
         self.task: Task | None = None
@@ -404,6 +416,12 @@ class World:
                 self.stale.catch_up()
             answer = self.stale.answer(path, request, response, is_etcd=self.is_etcd)
         return self.primary.ask(path, request, response) if answer is None else answer
+
+    def read_users(self, _: Path) -> list[m.KeyValue]:
+        """Those in a snapshot of any member."""
+        is_stale = not self.is_quiet and self.chance.random() < self.stale_share
+        member = self.stale if is_stale else self.primary
+        return [m.KeyValue(key, value=row) for key, row in member.machine.auth.rows()]
 
     def retire_for(self, successor: Cluster) -> None:
         primary, url = self.primary, successor.client_url
@@ -485,6 +503,8 @@ class World:
         if draw < 0.3:
             self.write()
             self.grant()
+            if draw < 0.03 and not self.is_etcd:  # no alarm stops that
+                self.add_role()
         elif draw < 0.5:
             self.chance.choice(self.standbys).follow()
         elif draw < 0.53:
@@ -539,6 +559,12 @@ class World:
         except RequestError:
             return
 
+    def add_role(self) -> None:
+        name = f"r{self.count}"
+        with suppress(RequestError):
+            self.primary.ask(b"/etcdserverpb.Auth/RoleAdd", AuthRoleAddRequest(name), HeaderOnly)
+            self.roles.add(name)
+
     def wait(self) -> None:
         self.now_s += self.chance.choice([1, HAND_OVER_S + 1])
         self.part.tick()
@@ -573,6 +599,7 @@ class World:
         assert {row.key: row.value for row in found.kvs} == self.expected
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
+        assert writable[0].machine.auth.roles.keys() == self.roles
         self.promotions = writable[0] is not self.primary
         if self.promotions and self.primary.is_old_etcd:
             self.fill(self.primary)
@@ -593,6 +620,7 @@ def clocks(monkeypatch: pytest.MonkeyPatch) -> Callable[[World], None]:
         for module in (lookout, switch, calls):
             monkeypatch.setattr(module, "time", clock)
         monkeypatch.setattr(lookout, "LEASES_PER_LOOK", 2)
+        monkeypatch.setattr(lookout, "read_users", world.read_users)
 
     return use
 
@@ -684,6 +712,26 @@ def test_one_member_s_word_of_a_retirement_promotes_nobody(
     if quorum == "none":
         with pytest.raises(Unavailable, match="retired for http://b, but no quorum confirms"):
             standby.lookout.look()
+
+
+@pytest.mark.parametrize("came_back", [False, True])
+def test_a_retirement_serves_for_one_promotion(
+    clocks: Callable[[World], None], *, came_back: bool
+) -> None:
+    """Nothing was written since, and a third cluster with the primary's ID may have taken over."""
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, False
+    standby = world.standbys[1]
+    standby.promote()
+    standby.apply(StandbyCommand(StandbyOp.RETIRE, is_forced=True))
+    standby.copy()
+    if came_back:
+        world.primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
+        world.retire_for(standby.cluster)
+    standby.look()
+    assert (standby.phase == Phase.PRIMARY) == came_back
+    assert came_back or "has retired since" in standby.progress.problem
 
 
 @pytest.mark.parametrize("members_count", range(2, 8))
@@ -835,6 +883,11 @@ def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(Source, "_ask_current", ask_any)
 
 
+def trust_any_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Users come from whichever member a proxy chooses."""
+    monkeypatch.setattr(lookout, "are_older", lambda *_: False)
+
+
 def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
     """The status of a member that calls itself retired counts as a linearizable read."""
     read_header = Source.read_header
@@ -862,6 +915,7 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         promote_in_doubt,
         pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
         pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
+        trust_any_snapshot,
         trust_a_retired_member_s_revision,
     ],
 )

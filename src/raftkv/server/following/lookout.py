@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from etcdwire.messages import ResponseHeader
+from etcdwire.messages import KeyValue, ResponseHeader
 from etcdwire.own_services.standby import is_stop_mark
-from kvclient import KvClientError
+from kvclient import KvClientError, Unavailable
 from kvclient.archive.sparing import Due, is_lagging
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
@@ -39,9 +39,9 @@ from raftkv.server.following.proposals import (
     list_client_urls,
 )
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
-from raftkv.server.following.source import Source
+from raftkv.server.following.source import STALE, Source
 from raftkv.server.following.status import Progress
-from raftkv.server.following.users import has_changed, read_users
+from raftkv.server.following.users import are_older, count_changes, has_changed, read_users
 from raftkv.server.settings.following import FollowSettings
 
 LOOK_EVERY_S: Final = 1.0
@@ -55,6 +55,10 @@ RETIRED: Final = "the primary has retired, {} took over: follow that one"
 NO_SUCCESSOR: Final = (
     "the primary has retired, and names no successor: follow the cluster that took over; if there is none, "
     "`standby promote --force` lets this one take over"
+)
+SPENT: Final = (
+    "the cluster that --follow names retired for this one before, and this one has retired since: follow "
+    "the cluster that took over. Only if none takes writes, take over with `standby promote --force`"
 )
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
@@ -77,6 +81,7 @@ class _Here:
     is_following: bool
     """Whether its copy is complete."""
     source_id: int
+    promoted_at: int
     revision: int
     compact_revision: int
     leases: dict[int, int]
@@ -210,15 +215,28 @@ class Lookout(threading.Thread):
         is_doubted, progress.are_users_doubted = progress.are_users_doubted, False
         try:
             if has_changed(self.source.client, here.auth, is_doubted=is_doubted):
-                source = self.source.pin(self._ask_primary(here))
-                save = partial(source.save_snapshot, is_over=self._is_over.is_set)
-                with closing(source.client), self._download.fetch(save) as snapshot:
-                    users = read_users(snapshot)
+                users = self._fetch_users(here)
                 command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
                 self._bring(here, command, is_whole=is_whole)
         except Exception:
             progress.are_users_doubted |= is_doubted
             raise
+
+    def _fetch_users(self, here: _Here) -> list[KeyValue]:
+        """The primary's users and roles, from a snapshot.
+
+        Raises:
+            Unavailable: a proxy gave the call for it to a member that is out of date.
+        """
+        source = self.source.pin(self._ask_primary(here))
+        save = partial(source.save_snapshot, is_over=self._is_over.is_set)
+        with closing(source.client):
+            counted = count_changes(source.client)
+            with self._download.fetch(save) as snapshot:
+                users = read_users(snapshot)
+        if counted is not None and are_older(users, counted):
+            raise Unavailable(STALE)
+        return users
 
     def _bring(self, here: _Here, command: StandbyCommand, *, is_whole: bool) -> None:
         self._ask_primary(here)  # another cluster may have answered since
@@ -264,6 +282,10 @@ class Lookout(threading.Thread):
         if status.phase == HANDING_OVER and is_for_us:
             self._end_handing_over(urls)
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
+        # This cluster took over at that revision, and the primary has not taken over since.
+        if is_ours and status.promoted_at < header.revision == here.promoted_at:
+            self._progress.retirement = SPENT
+            return False
         if is_ours and here.is_following:
             proposals = Proposals(self._host)
             command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=header.revision)
@@ -315,6 +337,7 @@ class Lookout(threading.Thread):
             phase in (Phase.COPYING, Phase.FOLLOWING),
             phase == Phase.FOLLOWING,
             machine.standby.source_id,
+            machine.standby.promoted_at,
             machine.kv.revision,
             machine.kv.compact_revision,
             leases,

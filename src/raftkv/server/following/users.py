@@ -18,6 +18,26 @@ _KINDS = {"read": 0, "write": 1, "readwrite": 2}
 _AUTHENTICATE = b"/etcdserverpb.Auth/Authenticate"
 
 
+def count_changes(client: Client) -> tuple[int, bool] | None:
+    """(auth revision, whether auth is on), as a quorum confirms; None for etcd 3.4, which does not say.
+
+    The pair grows with each change: etcd switches auth on without a new revision.
+    """
+    try:
+        status = client.auth_status()
+    except RequestError as error:
+        if error.code != Code.UNIMPLEMENTED:
+            raise
+        return None
+    return status.revision, status.enabled
+
+
+def are_older(users: list[m.KeyValue], counted: tuple[int, bool]) -> bool:
+    """Whether the rows of ``read_users`` lack some of the changes of ``count_changes``."""
+    auth = AuthState.load((row.key, row.value) for row in users)
+    return (auth.revision, auth.enabled) < counted
+
+
 def has_changed(client: Client, auth: AuthState, *, is_doubted: bool = False) -> bool:
     """Whether the primary has other users, roles or passwords than we do.
 
@@ -27,13 +47,9 @@ def has_changed(client: Client, auth: AuthState, *, is_doubted: bool = False) ->
     """
     if is_doubted and auth.users and client.status().db_size_in_use_bytes <= READ_BYTES_MAX:
         return True
-    try:
-        status = client.auth_status()
-    except RequestError as error:
-        if error.code != Code.UNIMPLEMENTED:
-            raise
-    else:
-        is_counted = (status.enabled, status.revision) != (auth.enabled, auth.revision)
+    counted = count_changes(client)
+    if counted is not None:
+        is_counted = counted != (auth.revision, auth.enabled)
         return is_counted or (is_doubted and _has_other_rights(client, auth))
     client.log_in_again()
     return _asks_for_users(client) != auth.enabled or _has_other_rights(client, auth)
