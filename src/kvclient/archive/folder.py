@@ -6,7 +6,7 @@ import contextlib
 import fcntl
 import os
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -140,6 +140,8 @@ class History:
         self.revision = revision
         self.leases: dict[int, int] = {}
         """Seconds that leases were granted for, of the segments that were read."""
+        self.is_unchecked = False
+        """Whether rows were given although nothing shows that they are of the snapshot's history."""
         self._folder = folder
         self._problems: dict[Span, str] = {}
         self._headers: dict[Span, Header] = {}
@@ -285,11 +287,13 @@ class History:
         Raises:
             ArchiveError: they are.
         """
-        end = earlier.header.last
         with contextlib.suppress(ValueError):  # who reads their rows hears of that
             if not later.follows(earlier):
-                path = self._path(Span(later.header.first, later.header.last))
-                raise ArchiveError(self.describe_end(end, f"{path} {_FOREIGN.format(end)}"))
+                raise self._refuse_foreign(later, earlier.header.last)
+
+    def _refuse_foreign(self, segment: Segment, end: int) -> ArchiveError:
+        path = self._path(Span(segment.header.first, segment.header.last))
+        return ArchiveError(self.describe_end(end, f"{path} {_FOREIGN.format(end)}"))
 
     def _find_passes(self, second: int) -> list[_Pass]:
         """Where the archiver's calendar came to a second: more than once if it was set back."""
@@ -348,24 +352,34 @@ class History:
             elif self.last_revision < last:
                 raise ArchiveError(f"{self.describe_end()}: {remedy}")
 
-    def rows(self, last: int, newest: Row = (0, b"")) -> Iterator[Row]:
+    def rows(
+        self, last: int, newest: Row = (0, b""), read_link: Callable[[], bytes] = bytes
+    ) -> Iterator[Row]:
         """All changes after the beginning, up to a revision.
 
-        ``leases`` fills meanwhile.
+        ``leases`` and ``is_unchecked`` are set meanwhile.
 
         Args:
             last: the revision.
             newest: the last row of the snapshot, to see that both are of one history.
+            read_link: gives ``make_link`` of the snapshot's revision, or nothing if that is not
+                known; for a folder that begins behind it.
 
         Raises:
             ArchiveError: a file is damaged, or of another history than what comes before it.
         """
         end = self.revision
+        is_checked = end == 1  # every history begins with that
         for segment in self.segments(last):
             add_leases(self.leases, segment.leases)
             span = Span(segment.header.first, segment.header.last)
             known = revision_of(newest)
             is_same = not span.first <= known <= span.last  # then there is nothing to compare
+            if span.first <= known == self.revision:
+                is_checked = True
+            elif not is_checked and span.first == self.revision + 1 <= last:
+                is_checked = self._demand_link(segment, read_link)
+            self.is_unchecked = not is_checked and last > self.revision
             try:
                 for row in segment.rows():
                     revision = revision_of(row)
@@ -385,6 +399,17 @@ class History:
                 reason = f"{self._path(span)} {error}"
                 raise ArchiveError(self.describe_end(end, reason)) from None
             end = span.last
+
+    def _demand_link(self, segment: Segment, read_link: Callable[[], bytes]) -> bool:
+        """Compare the snapshot with a segment that begins behind it; whether that was possible.
+
+        Raises:
+            ArchiveError: they are of two histories.
+        """
+        link = segment.link and read_link()
+        if link and link != segment.link:
+            raise self._refuse_foreign(segment, self.revision)
+        return bool(link)
 
 
 def _is_same(one: Row, other: Row) -> bool:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
 from etcdwire.changes.rows import Row, revision_of
+from etcdwire.changes.segments import make_link
 from etcdwire.protobuf import encode
 from raftkv.bbolt.reader import Database
 from raftkv.bbolt.writer import write_database
@@ -28,13 +30,26 @@ class Continuation(Protocol):
     def leases(self) -> Mapping[int, int]:
         """Granted seconds of the leases that the changes name, 0 if unknown; known at their end."""
 
-    def follow(self, revision: int, newest: Row) -> Iterator[Row]:
-        """The changes after a revision, whose last row is given, in order and without a gap."""
+    def follow(self, revision: int, newest: Row, read_link: Callable[[], bytes]) -> Iterator[Row]:
+        """The changes after a revision, whose last row is given, in order and without a gap.
+
+        ``read_link`` gives ``make_link`` of that revision, if known. It reads the whole snapshot.
+        """
 
 
 def follow(database: Database, newest: Row, continuation: Continuation) -> Iterator[Row]:
     """The changes after a snapshot, whose last row is given."""
-    return continuation.follow(max(_read_revision(database), revision_of(newest)), newest)
+    revision = max(_read_revision(database), revision_of(newest))
+    return continuation.follow(revision, newest, partial(_read_link, database, revision))
+
+
+def _read_link(database: Database, revision: int) -> bytes:
+    """Of the last revision; empty if a compaction may have taken some of its rows."""
+    if _read_compacted(database) >= revision:
+        return b""
+    first = form.encode_revision(revision)
+    rows = (form.import_row(key, value) for key, value in database.rows(form.KEY) if key >= first)
+    return make_link(((int.from_bytes(raw, "big"), row) for raw, row in rows), revision)
 
 
 def merge_leases(
@@ -54,11 +69,14 @@ def merge_leases(
 
 def _read_revision(database: Database) -> int:
     """The revision of a snapshot, as far as it stands beside the rows; at least 1."""
-    meta = dict(database.rows(form.META))
     own = dict(database.rows(form.OWN))
+    return max(1, _read_compacted(database), form.main_of(own.get(form.OWN_REVISION, b"")))
+
+
+def _read_compacted(database: Database) -> int:
+    meta = dict(database.rows(form.META))
     names = (form.SCHEDULED_COMPACTION, form.FINISHED_COMPACTION)
-    found = [form.main_of(meta.get(name, b"")) for name in names]
-    return max(1, *found, form.main_of(own.get(form.OWN_REVISION, b"")))
+    return max(form.main_of(meta.get(name, b"")) for name in names)
 
 
 def _replay_keys(database: Database, continuation: Continuation) -> Iterator[tuple[bytes, bytes]]:

@@ -232,6 +232,7 @@ def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
         continuation=continuation,
     )
     if continuation:
+        continuation.warn_if_unchecked(arguments.file)
         print(f"Restored up to revision {continuation.revision}")
     return 0
 
@@ -243,5 +244,6 @@ def _snapshot_replay(options: Options, arguments: argparse.Namespace) -> int:
     continuation = archived.read_flags(arguments)
     assert continuation is not None, "--changes is required"
     restore.replay(arguments.file, arguments.target, continuation)
+    continuation.warn_if_unchecked(arguments.file)
     print(f"Snapshot of revision {continuation.revision} saved at {arguments.target}")
     return 0

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterable, Iterator
+import sys
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from etcdwire.changes.rows import Row
@@ -46,7 +47,9 @@ class Continuation:
         """Granted seconds by lease."""
         return self.history.leases if self.history else {}
 
-    def follow(self, revision: int, newest: Row) -> Iterator[Row]:
+    def follow(
+        self, revision: int, newest: Row, read_link: Callable[[], bytes] = bytes
+    ) -> Iterator[Row]:
         """The changes after a snapshot.
 
         Raises:
@@ -61,7 +64,16 @@ class Continuation:
             history.demand_end()
             self.revision = history.last_revision
         history.demand(self.revision)
-        return history.rows(self.revision, newest)
+        return history.rows(self.revision, newest, read_link)
+
+    def warn_if_unchecked(self, snapshot: Path) -> None:
+        """Say so if the changes that were read may be of another history than the snapshot."""
+        if self.history and self.history.is_unchecked:
+            print(
+                f"Warning: whether {snapshot} and {self.folder} are of the same history could not "
+                f"be checked: one of them lacks the changes of revision {self.history.revision}",
+                file=sys.stderr,
+            )
 
 
 def read_flags(arguments: argparse.Namespace, *, is_live: bool = False) -> Continuation | None:

@@ -148,6 +148,7 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
         except UsageError as error:
             lines.append(f"{path}: {str(error).removeprefix(f'{path}: ')}")
         else:
+            wanted.warn_if_unchecked(path)
             reaching.append(str(path))
             assert wanted.history is not None, "it was followed"
             revision = wanted.history.revision
