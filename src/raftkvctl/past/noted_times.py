@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from operator import attrgetter
 from typing import Final
@@ -98,10 +98,13 @@ def find_agreed(members: Sequence[MemberTimes], second: int) -> int:
     oldest = min(members, key=lambda one: one.moments[0].revision)  # it says best why none knows
     member = next((one for one in members if one.guess_revision(second)), oldest)
     revision = member.find_revision(second)
+    disputing = set(_list_disputing(members, revision, second))
     for other in members:
         differs = abs(other.ahead_s - member.ahead_s) > SKEW_S
-        if other.contradicts(revision, second) or (
-            differs and other.guess_revision(second) != revision
+        if (
+            other.member_id in disputing
+            or other.contradicts(revision, second)
+            or (differs and other.guess_revision(second) != revision)
         ):
             raise ArchiveError(
                 f"the clocks of {member.name} and {other.name} differ: name a revision"
@@ -109,11 +112,26 @@ def find_agreed(members: Sequence[MemberTimes], second: int) -> int:
     return revision
 
 
+def _list_disputing(members: Sequence[MemberTimes], revision: int, second: int) -> Iterator[int]:
+    """Who gives ``history`` a time by which this was not the last revision before a second.
+
+    Around a member's absence the times of two clocks meet, and may overlap.
+    """
+    moments = (moment for member in members for moment in member.moments)
+    near = {one.revision for one in moments if abs(one.second - second) <= 2 * SKEW_S}
+    for one in (*near, revision, revision + 1):
+        for member in members:
+            if (shown := member.find_moment(one)) and not shown.is_late:
+                if (shown.second < second) != (one <= revision):
+                    yield member.member_id
+                break
+
+
 class NotedTimes:
     """What the members of a cluster know together.
 
-    The first one that knows counts, both ways: a time that was shown leads back to its revision, also
-    where clocks differ a little.
+    The first one that knows counts, both ways: a time that was shown leads back to its revision or
+    is refused, also where clocks differ a little.
     """
 
     def __init__(self, options: Options, client: Client) -> None:

@@ -298,6 +298,27 @@ def test_a_time_that_was_shown_leads_back_to_before_its_change(
         assert NotedTimes(options, client).find_revision(moment.second) == revision - 1
 
 
+@pytest.mark.parametrize("step", [1, 4])
+@pytest.mark.parametrize("ahead_s", range(1 - SKEW_S, SKEW_S))
+def test_a_revert_agrees_with_all_times_shown_around_an_absence(ahead_s: int, step: int) -> None:
+    """There the times of two clocks meet. ``step``: seconds between two changes."""
+    away = range(20, 40)
+    theirs = [Moment(NOON + n * step, n, n == 1) for n in range(1, 60)]
+    own = [Moment(second + ahead_s, n, n in (1, away[-1])) for second, n, _ in theirs]
+    shown = [two if two.revision in away else one for one, two in zip(own, theirs, strict=True)]
+    noted = [one for one in own if one.revision not in away[:-1]]
+    members = [MemberTimes("m1", 1, noted), MemberTimes("m2", 2, theirs)]
+    refused = 0
+    for second in range(NOON + 10 * step, NOON + 50 * step):
+        try:
+            revision = find_agreed(members, second)
+        except ArchiveError:
+            refused += 1
+        else:
+            assert all((one.second < second) == (one.revision <= revision) for one in shown)
+    assert refused <= 2 * abs(ahead_s)
+
+
 def test_a_clock_before_1970_notes_its_beginning() -> None:
     assert unpack_moments(pack_moment(Moment(-60, 7)))[0][:2] == (0, 7)
 
