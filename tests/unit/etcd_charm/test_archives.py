@@ -606,6 +606,17 @@ def test_an_archive_that_an_earlier_charm_has_set_aside_keeps_its_snapshots(stor
     assert archive.list_restorable()[0].last_revision == 40
 
 
+def test_an_archive_that_was_set_aside_is_kept_in_a_copied_bucket(store):
+    archive = ArchiveStore(store, "app")
+    set_aside(store)
+    store.made = dict.fromkeys(store.objects, format_time(NOON + 86_400))
+    objects = set(store.objects)
+    archive.drop_outdated("1", 3)
+    assert set(store.objects) == objects
+    found = archive.choose(Point(NOON + 25))
+    assert (found.base.revision, found.last_revision) == (20, 30)
+
+
 def place_in(state: testing.State, store: FakeStore) -> FakeStore:
     """The same bucket, with the folder of the application in a test."""
     folder = name_own_folder(state)

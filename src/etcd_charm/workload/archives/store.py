@@ -57,6 +57,8 @@ from kvclient.archive.times import format_time
 
 LOOKED_AT: Final = 20
 """The newest snapshots: each one costs a question."""
+UPLOAD_S: Final = 3600
+"""A snapshot that the bucket got so much later than its name says is taken for a copy."""
 BEGUN: Final = "begun"
 """An object that stays in the folder of a branch, also where that has no segments."""
 
@@ -111,8 +113,12 @@ def _read_base(entry: SnapshotEntry, place: str, known: Iterable[str]) -> Base |
         for name in known
         if (one := parse_history(name)) and one.aside_s and one.cluster == history
     )
-    history = next((name for end_s, name in aside if entry.made_at <= format_time(end_s)), history)
-    return Base(str(entry.path), entry.made_at, int(first), int(last), history)
+    base = Base(str(entry.path), entry.made_at, int(first), int(last), history)
+    for end_s, name in aside:
+        may_be_copy = base.made_at > format_time(end_s + UPLOAD_S)
+        if (base.named_at if may_be_copy else base.made_at) <= format_time(end_s):
+            return replace(base, history=name)
+    return base
 
 
 def _place_renamed(bases: Iterable[Base]) -> list[Base]:
