@@ -63,6 +63,8 @@ class Cluster:
     replaced: set[int] = field(default_factory=set)
     """Writes that an operator gave up by restoring an older snapshot."""
     first_revision: int = 5
+    forced_starts: int = 0
+    """Each begins a new term, of which the members that it removed never hear."""
     sync_ms: int = 0
     """How long the disks take. A member whose election timeout is no longer gives up each election."""
 

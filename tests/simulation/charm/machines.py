@@ -300,6 +300,8 @@ class Machines:
                 index = self.rng.randrange(1, 5) if unit.cluster is not None else 0
                 # Older clusters have had more elections.
                 term = 1 + len(self.clusters) - unit.cluster.cluster_id if unit.cluster else 0
+                if unit.cluster is not None and unit.member_id in unit.cluster.members:
+                    term += unit.cluster.forced_starts
                 unit.position = LogPosition(term, index)
             case ForceAlone():
                 self._force_alone(unit)
@@ -327,6 +329,7 @@ class Machines:
             return
         unit.cluster.removed |= set(unit.cluster.members) - {unit.member_id}
         unit.cluster.members = {unit.member_id: member}
+        unit.cluster.forced_starts += 1
         member.is_learner, member.is_running = False, True
         unit.started_with = self.describe_wanted(unit, self.app)
         self._listen(unit)

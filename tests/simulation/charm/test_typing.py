@@ -46,6 +46,7 @@ from tests.simulation.charm.whole_model import Fault, WholeModel
 
 FAILED_ONCE = (40614, 491448, 870149)
 FAILED_BESIDE_AN_AUTHORITY = (2, 57, 5125, 850116)
+FAILED_IN_RECOVERIES = (910049,)
 PLANTED = (
     (SleepyModel, 1, "it is not valid now"),
     (NegligentModel, 2, "it is not valid now"),
@@ -77,7 +78,7 @@ def test_an_authority_whose_clock_is_corrected_is_asked_again(tmp_path: Path) ->
         end_story(model)
 
 
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 4))
+@pytest.mark.parametrize("seed", [*FAILED_IN_RECOVERIES, *range(FIRST, FIRST + SEEDS // 4)])
 def test_recoveries_in_any_order_lose_nothing(seed: int, tmp_path: Path) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=3) as model:
         leader, *others = model.agents.values()
