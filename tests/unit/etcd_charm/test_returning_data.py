@@ -337,7 +337,7 @@ def test_a_unit_that_never_started_the_data_on_its_storage_leaves_at_once():
 
 
 def test_a_leader_that_leaves_with_data_begins_no_rebuild():
-    assert "fetch a snapshot" in find_obstacle(facts(1, is_dying=True))
+    assert "until another unit leads" in find_obstacle(facts(1, is_dying=True))
     assert not find_obstacle(facts(1, is_dying=True, engine=EngineFacts()))
 
 

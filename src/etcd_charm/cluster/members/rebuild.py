@@ -117,7 +117,8 @@ def find_obstacle(facts: Facts) -> str:
     if facts.is_dying and facts.engine.data is DataState.OURS and not facts.engine.has_left:
         return (
             f"{facts.unit} is leaving, so it cannot lead a rebuild, and it may have the most recent "
-            "data: fetch a snapshot from it, remove it by force, then rebuild or restore"
+            "data: switch its machine off until another unit leads, start it again, and run the "
+            "action on the new leader"
         )
     has_data = facts.engine.data not in WITHOUT_LOG or facts.has_shown_members
     if facts.has_lost_voters or not has_data:
