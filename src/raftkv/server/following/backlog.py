@@ -20,10 +20,12 @@ from etcdwire.changes.rows import Row, decode_rows, encode_rows
 from raftkv.server.following.source import Source
 
 ROWS_TOGETHER: Final = 1000
+BYTES_TOGETHER: Final = 256 << 10
+"""The same for what comes from the file."""
 NEAR_BYTES: Final = 16 << 20
 """So much is kept in memory, and what comes after it in a file."""
 SIZE_MAX: Final = 1 << 30
-"""Beyond it the primary is not read until there is room."""
+"""Beyond it the primary is not read until all of the file is taken."""
 Changes = tuple[int, list[Row]]
 """Cluster, and rows of whole revisions."""
 _HEAD: Final = struct.Struct(">QI")
@@ -130,15 +132,26 @@ class Backlog(threading.Thread):
                 return self._take_near()
             if not self._written_at or self._file is None:
                 return None
-            self._file.seek(self._read_at)
-            cluster_id, size = _HEAD.unpack(self._file.read(_HEAD.size))
-            rows = self._file.read(size)
-            self._read_at += _HEAD.size + size
+            cluster_id, rows = self._take_filed(self._file)
             if self._read_at == self._written_at:
                 self._file.truncate(0)
                 self._read_at = self._written_at = 0
                 self._has_changed.notify_all()
         return cluster_id, list(decode_rows(rows))
+
+    def _take_filed(self, file: IO[bytes]) -> tuple[int, bytes]:
+        file.seek(self._read_at)
+        end = min(self._written_at, self._read_at + BYTES_TOGETHER)
+        together: list[bytes] = []
+        cluster_id = 0
+        while self._read_at < end:
+            sender_id, size = _HEAD.unpack(file.read(_HEAD.size))
+            if together and sender_id != cluster_id:
+                break
+            cluster_id = sender_id
+            together.append(file.read(size))
+            self._read_at += _HEAD.size + size
+        return cluster_id, b"".join(together)
 
     def _take_near(self) -> Changes:
         cluster_id, rows = self._near.popleft()

@@ -78,7 +78,12 @@ def test_all_that_came_before_an_error_is_there(
     assert not list(tmp_path.iterdir())
 
 
-def test_what_waits_is_taken_together(tmp_path: Path) -> None:
+@pytest.mark.parametrize("near_bytes", [0, 1000])
+def test_what_waits_is_taken_together(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, near_bytes: int
+) -> None:
+    """With a round of Raft for each revision, a standby of a busy etcd would never catch up."""
+    monkeypatch.setattr(backlog, "NEAR_BYTES", near_bytes)
     source = ScriptedSource()
     with open_backlog(source, tmp_path) as waiting:
         for revision in range(5, 9):
@@ -88,6 +93,18 @@ def test_what_waits_is_taken_together(tmp_path: Path) -> None:
         waiting.join()
         rows = [row for revision in range(5, 9) for row in piece(revision)[1]]
         assert list(waiting.changes()) == [(7, rows), (8, piece(9)[1])]
+
+
+def test_the_file_is_taken_in_pieces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backlog, "NEAR_BYTES", 0)
+    source = ScriptedSource()
+    with open_backlog(source, tmp_path) as waiting:
+        for revision in range(5, 10):
+            source.given.put(piece(revision, backlog.BYTES_TOGETHER // 2))
+        source.given.put(None)
+        waiting.join()
+        found = [list(map(revision_of, rows)) for _, rows in waiting.changes()]
+        assert found == [[5, 6], [7, 8], [9]]
 
 
 def test_the_file_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
