@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -71,33 +70,52 @@ class _Member:
         return self.part.header.cluster_id if self.part.header is not None else 0
 
 
-def _ask_member(client: Client) -> _Member:
+def _give_up(error: Unavailable) -> None:
+    raise error
+
+
+def _connect_once(options: Options, url: str) -> Client:
+    """A client of one member that makes no second attempt."""
+    client = connect(options, url)
+    client.on_retry = _give_up
+    return client
+
+
+def _without_login(options: Options) -> Options:
+    """A login needs a quorum, and would go on to a cluster that has one."""
+    return replace(options, username="", password="")
+
+
+def _knows_leader(options: Options, url: str) -> bool:
+    try:
+        with _connect_once(options, url) as client:
+            return bool(client.status().leader_id)
+    except Unavailable:
+        return False
+    except KvClientError:  # the user may lack the right to ask
+        return True
+
+
+def _ask_member(options: Options, client: Client) -> _Member:
     part = client.call(
         m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
     )
-    url, knows_leader = client.preferred_endpoint, True
-    with suppress(KvClientError):  # the user may lack the right to ask
-        knows_leader = part.is_reader or bool(client.status(url).leader_id)
-    return _Member(url, part, knows_leader)
+    url = client.preferred_endpoint
+    return _Member(url, part, part.is_reader or _knows_leader(options, url))
 
 
 def _ask_first(options: Options) -> _Member:
     """A command is for the cluster of this member: endpoints may name both a primary and its standby."""
-    with connect(options) as client:
-        return _ask_member(client)
-
-
-def _give_up(error: Unavailable) -> None:
-    raise error
+    with connect(_without_login(options)) as client:
+        return _ask_member(options, client)
 
 
 def _ask_each(options: Options, urls: Iterable[str], cluster_id: int) -> Iterator[_Member]:
     """The members of a cluster that answer at the first attempt."""
     for url in urls:
         try:
-            with connect(options, url) as client:
-                client.on_retry = _give_up
-                member = _ask_member(client)
+            with _connect_once(_without_login(options), url) as client:
+                member = _ask_member(options, client)
         except KvClientError:
             continue
         if member.cluster_id == cluster_id:
@@ -119,8 +137,10 @@ def _find_reader(options: Options, first: _Member) -> _Member:
     if member.part.is_reader or not (may_follow or member.part.phase in _STANDBY_PHASES):
         return member
     try:
-        with connect(options, member.url) as client:
+        with _connect_once(options, member.url) as client:
             listed = client.member_list(linearizable=False)
+    except Unavailable:
+        return member
     except RequestError:  # unlike the status, the list needs a user
         if not may_follow:
             raise
@@ -142,8 +162,7 @@ def _ask_reader(
     deadline = time.monotonic() + max(options.timeout_s, ELECTION_S)
     while True:
         try:
-            with connect(patient, _find_reader(options, first).url) as client:
-                client.on_retry = _give_up
+            with _connect_once(patient, _find_reader(options, first).url) as client:
                 return client.call(m.SERVICE + method, request, response, is_write=True)
         except KvClientError as error:
             is_undone = isinstance(error, Unavailable) and not error.is_ambiguous

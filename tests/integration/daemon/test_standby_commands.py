@@ -12,33 +12,43 @@ from raftkvctl.__main__ import run
 from raftkvctl.cluster import standby as commands
 from raftkvctl.options import Options, connect
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_standby_of_lost_primary import ROOT
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
 
+@pytest.mark.parametrize("login", [[], ["--user=root:secret"]], ids=["nobody", "root"])
 def test_no_command_goes_on_to_another_cluster(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    login: list[str],
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The endpoints name two, and the first one has no quorum."""
+    """The endpoints name two, and the first one has no quorum, which a login needs."""
     monkeypatch.setattr(commands, "ELECTION_S", 0)
     (tmp_path / "other").mkdir()
     with (
         Cluster("raftkv", tmp_path, 2) as meant,
-        meant.client() as client,
+        meant.client(**ROOT) as client,
         Cluster("raftkv", tmp_path / "other") as other,
-        other.client() as bystander,
+        other.client(**ROOT) as bystander,
     ):
         endpoints = ",".join(meant.endpoints + other.endpoints)
-        command = ["--endpoints", endpoints, "standby"]
+        command = ["--endpoints", endpoints, *login, "standby"]
         assert standby_command(meant, "retire") == 0
         assert standby_command(meant, "promote", "--force") == 0
+        for one in (client, bystander) if login else ():
+            one.user_add("root", "secret")
+            one.user_grant_role("root", "root")
+            one.auth_enable()
+        client.get("a")  # it logs in while it can
         meant.members[1].kill()
         wait_for(lambda: not client.status().leader_id, 20, "it is alone")
+        assert run([*command, "retire"]) == 1
         assert run([*command, "status"]) == 0
         assert "may be out of date" in capsys.readouterr().out
-        assert run([*command, "retire"]) == 1
         assert read_part(bystander).phase == "primary"
-        assert standby_command(other, "retire") == 0
+        assert standby_command(other, "retire", *login) == 0
         assert run([*command, "promote", "--force"]) == 1
         assert read_part(bystander).phase == "retired"
 
