@@ -235,8 +235,12 @@ def reword(text: str) -> str:
 
 
 def _describe_standby(said: Sequence[_Said]) -> _StandbyFields:
-    """Return the part of a cluster that takes no writes, as the member knows that reads the primary."""
-    answers = [one.standby for one in said if one.standby is not None]
+    """Return the part of a cluster that takes no writes, as the member knows that reads the primary.
+
+    A member that is cut off from a quorum may have missed a promotion or a retirement.
+    """
+    led = [one for one in said if one.status is not None and one.status.leader_id]
+    answers = [one.standby for one in led or said if one.standby is not None]
     known = sorted(answers, key=lambda answer: not (answer.is_reader or answer.error))
     if not known:
         return {}

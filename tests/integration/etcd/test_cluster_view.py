@@ -18,6 +18,7 @@ from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import v2_keys
 from etcd_charm.workload.machine.paths import Paths
 from kvclient import Client, ClientTLS
+from tests.integration.daemon.test_standby import standby_command
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster, command_of, free_ports
@@ -178,6 +179,24 @@ def test_a_standby_without_a_quorum_still_shows_its_members(
             view = look(cluster)
     assert not view.has_quorum
     assert [member.name for member in view.members if member.is_reachable] == ["m1"]
+
+
+def test_a_member_that_missed_a_promotion_does_not_speak_for_its_cluster(tmp_path: Path) -> None:
+    (tmp_path / "standby").mkdir()
+    with Cluster("raftkv", tmp_path) as primary:
+        flags = ("--follow", primary.endpoints[0])
+        with RelayedCluster("raftkv", tmp_path / "standby", flags=flags) as cluster:
+            wait_for(lambda: "following" in str(look(cluster).standby), 20, "it follows")
+            cluster.wait_published()
+            with cluster.client() as client:
+                first = client.member_list()[0].name
+            stale, leader, _ = sorted(cluster.members, key=lambda one: one.name != first)
+            cluster.lead(leader)
+            cluster.cut_off(stale)
+            wait_for(lambda: not read_leader(stale.client_url), 20, "it is alone")
+            assert standby_command(cluster, "promote", "--force") == 0
+            wait_for(lambda: look(cluster).is_promoted, 20, "the charm knows")
+            assert look(cluster).standby is None
 
 
 def test_an_etcd_without_a_quorum_gives_its_keys_of_v2_to_a_snapshot(tmp_path: Path) -> None:
