@@ -378,8 +378,10 @@ class AsyncClient(
             self._doubt.note(error, metadata, asyncio.get_running_loop().time())
 
     def _needs_login(self, error: KvClientError, metadata: Metadata) -> bool:
-        """Whether a new login may mend an error; the next call then makes one."""
-        if not self._username or not login.is_to_be_renewed(error, metadata):
+        """Whether another call may mend an error; with a password, it logs in again first."""
+        if not self._username:
+            return login.is_overtaken(error, metadata)
+        if not login.is_to_be_renewed(error, metadata):
             return False
         if self._metadata is metadata:  # else another task has a new token already
             self._metadata = None

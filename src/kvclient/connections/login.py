@@ -18,7 +18,8 @@ Password = str | Callable[[], str]
 password can change (in a file, say) without a new client."""
 
 PATH = b"/etcdserverpb.Auth/Authenticate"
-_ENDED: Final = ("invalid auth token", "user name is empty", "auth store is old")
+_OLD: Final = "auth store is old"
+_ENDED: Final = ("invalid auth token", "user name is empty", _OLD)
 """What etcd says of a token that expired, that is missing since auth was enabled, or that was signed
 before users or roles changed."""
 DOUBT_PAUSE_S: Final = 10.0
@@ -96,6 +97,13 @@ def check_refusal(error: RequestError) -> None:
 def is_ended(reason: str) -> bool:
     """Whether a request was refused for its token: a new login mends that."""
     return any(text in reason for text in _ENDED)
+
+
+def is_overtaken(error: KvClientError, metadata: Metadata) -> bool:
+    """Whether auth changed while a request without a token was under way, as a certificate's user sends
+    them. It was not done, and only has to be repeated.
+    """
+    return not metadata and _OLD in error.message
 
 
 def is_to_be_renewed(error: KvClientError, metadata: Metadata) -> bool:

@@ -89,8 +89,10 @@ class Session(Calls):
             self.metadata()
 
     def needs_login(self, error: KvClientError, metadata: Metadata) -> bool:
-        """Whether a new login may mend an error; the next call then makes one."""
-        if not self._username or not login.is_to_be_renewed(error, metadata):
+        """Whether another call may mend an error; with a password, it logs in again first."""
+        if not self._username:
+            return login.is_overtaken(error, metadata)
+        if not login.is_to_be_renewed(error, metadata):
             return False
         self._login.forget(metadata)
         return True

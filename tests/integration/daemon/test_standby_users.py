@@ -86,6 +86,7 @@ def test_a_standby_asks_for_users_when_its_primary_does(
         before = count_downloads(primary)
         wait_for(lambda: promote(standby) == 0, 20, "it takes over")
         assert count_downloads(primary) == before
+        assert "auth store is old" not in standby.members[0].log.read_text()
 
 
 @pytest.mark.parametrize("engine", ENGINES[1:])
