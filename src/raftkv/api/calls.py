@@ -11,7 +11,7 @@ from raftkv.api.host import Host, error_of
 from raftkv.auth.rights import Rights
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
-from raftkv.replica.state.standby import find_read_refusal
+from raftkv.replica.state.standby import Phase, find_read_refusal
 
 UNREAD_BYTES_MAX: Final = 64 << 20
 """Of a stream that cannot catch up from the store: it ends if its client leaves more unread."""
@@ -154,10 +154,12 @@ def propose(host: Host, call: Call, command: bytes) -> None:
 def demand_keys(host: Host) -> None:
     """Refuse a deletion where the keys are yet to come, rather than say that there are none.
 
+    Once a copy has begun the log refuses it, and also knows of a promotion that this member missed.
+
     Raises:
-        ApiError: this cluster is a standby that is being filled.
+        ApiError: this cluster is about to become a standby.
     """
-    if host.machine.kv.refusal is not None:
+    if host.machine.kv.refusal is not None and host.machine.standby.phase == Phase.PRIMARY:
         raise host.explain_full()
 
 

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from etcdwire.errors import NO_SPACE, ApiError
+from etcdwire.errors import NO_LEADER, NO_SPACE, ApiError
 from etcdwire.hot import HeaderEncoder
 from raftkv.api import host
 from raftkv.api.audit.calls import AuditedExpiry
@@ -587,7 +587,10 @@ class Driver:
 
     def explain_full(self) -> ApiError:
         """See ``api.host.Host``."""
-        return find_write_refusal(self.standby) or NO_SPACE.copy()
+        refusal = find_write_refusal(self.standby)
+        if refusal is not None and self.leader_id == NO_MEMBER:
+            return NO_LEADER.copy()  # it may have missed a promotion: the client asks another one
+        return refusal or NO_SPACE.copy()
 
     @property
     def standby(self) -> StandbyState:

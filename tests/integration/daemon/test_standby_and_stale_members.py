@@ -10,6 +10,7 @@ import pytest
 
 from kvclient import Client, Unavailable
 from kvclient.archive.phases import read_part
+from raftkv.replica.members.levels import STANDBYS
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import (
     copies_of,
@@ -20,7 +21,7 @@ from tests.integration.daemon.test_standby import (
 )
 from tests.kit.engines import engine
 from tests.kit.relayed_cluster import RelayedCluster
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
@@ -183,3 +184,23 @@ def test_the_command_line_finds_the_leader_of_an_old_primary_behind_a_stale_memb
             leader.switch(old.endpoints[-1], cut_off_once_found)
             command[1] = f"{leader.url},{old.endpoints[0]}"
             assert run([*command, "promote"]) == 0
+
+
+def test_a_member_that_missed_the_copy_sends_no_write_to_the_old_primary(tmp_path: Path) -> None:
+    (tmp_path / "standby").mkdir()
+    nowhere = f"http://127.0.0.1:{free_ports(1)[0]}"
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        Switchboard(nowhere) as address,
+        RelayedCluster("raftkv", tmp_path / "standby", flags=("--follow", address.url)) as standby,
+        standby.client(standby.endpoints[:1]) as first,
+    ):
+        source.put("a", "1")
+        wait_for(lambda: standby.members[-1].cluster_level() >= STANDBYS, 20, "all have started")
+        strand_last(standby)
+        address.balance(primary.endpoints[0])
+        wait_equal(first, source)
+        promote(standby, first)
+        with standby.client(standby.endpoints[::-1]) as client:
+            assert client.delete("a")
