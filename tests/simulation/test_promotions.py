@@ -714,24 +714,40 @@ def test_one_member_s_word_of_a_retirement_promotes_nobody(
             standby.lookout.look()
 
 
-@pytest.mark.parametrize("came_back", [False, True])
+@pytest.mark.parametrize("primary", ["raftkvd", "raftkvd that has just taken over", "etcd"])
 def test_a_retirement_serves_for_one_promotion(
-    clocks: Callable[[World], None], *, came_back: bool
+    primary: str, clocks: Callable[[World], None]
 ) -> None:
     """Nothing was written since, and a third cluster with the primary's ID may have taken over."""
     world = World(0)
     clocks(world)
-    world.is_quiet, world.is_etcd = True, False
+    world.is_quiet, world.is_etcd = True, primary == "etcd"
     standby = world.standbys[1]
+    if primary.endswith("over"):
+        world.retire_for(world.standbys[0].cluster)
+        world.primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
     standby.promote()
     standby.apply(StandbyCommand(StandbyOp.RETIRE, is_forced=True))
     standby.copy()
-    if came_back:
-        world.primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
-        world.retire_for(standby.cluster)
     standby.look()
-    assert (standby.phase == Phase.PRIMARY) == came_back
-    assert came_back or "has retired since" in standby.progress.problem
+    standby.promote()
+    assert not any(map(world.takes_writes, world.clusters()))
+    assert "an earlier promotion" in standby.progress.problem
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+def test_a_promotion_works_again_at_the_same_revision(
+    clocks: Callable[[World], None], *, is_etcd: bool
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, is_etcd
+    standby = world.standbys[1]
+    standby.apply(StandbyCommand(StandbyOp.PROMOTE, is_forced=True))
+    standby.apply(StandbyCommand(StandbyOp.RETIRE, is_forced=True))
+    standby.copy()
+    standby.promote()
+    assert list(filter(world.takes_writes, world.clusters())) == [standby.cluster]
 
 
 @pytest.mark.parametrize("members_count", range(2, 8))

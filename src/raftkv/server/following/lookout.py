@@ -57,8 +57,8 @@ NO_SUCCESSOR: Final = (
     "`standby promote --force` lets this one take over"
 )
 SPENT: Final = (
-    "the cluster that --follow names retired for this one before, and this one has retired since: follow "
-    "the cluster that took over. Only if none takes writes, take over with `standby promote --force`"
+    "the cluster that --follow names has retired for this one, but perhaps in an earlier promotion: follow "
+    "the cluster that takes writes. Only if there is none, take over with `standby promote --force`"
 )
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
@@ -273,8 +273,10 @@ class Lookout(threading.Thread):
         """Whether the primary has retired in our favour: then who led the switch did not finish it."""
         status = self.source.read_part(header)
         self._is_etcd = status is None
+        # This cluster took over at that revision before. A third one, with the same ID, may have since.
+        may_be_spent = header.revision == here.promoted_at
         if status is None:
-            self._look_at_stops()
+            self._look_at_stops(may_be_spent=may_be_spent)
             return False
         is_retired = status.phase == Phase.RETIRED.name.lower()
         urls = list_client_urls(self._host)
@@ -282,8 +284,7 @@ class Lookout(threading.Thread):
         if status.phase == HANDING_OVER and is_for_us:
             self._end_handing_over(urls)
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
-        # This cluster took over at that revision, and the primary has not taken over since.
-        if is_ours and status.promoted_at < header.revision == here.promoted_at:
+        if is_ours and may_be_spent:
             self._progress.retirement = SPENT
             return False
         if is_ours and here.is_following:
@@ -303,8 +304,11 @@ class Lookout(threading.Thread):
             StoppedRaftkvd(self.source.client, urls, self._host.cluster_id).go_on()
             _LOG.warning(GIVEN_UP)
 
-    def _look_at_stops(self) -> None:
-        """Whether an etcd takes writes. What a failed switch of ours has left is ended."""
+    def _look_at_stops(self, *, may_be_spent: bool) -> None:
+        """Whether an etcd takes writes. What a failed switch of ours has left is ended.
+
+        ``may_be_spent``: a stop of ours may as well be of a switch that succeeded.
+        """
         client = self.source.client
         errors = " ".join(client.status().errors)
         if etcd_stop.KIND not in errors and etcd_stop.GUARD_KIND not in errors:
@@ -315,6 +319,9 @@ class Lookout(threading.Thread):
         cluster_id, urls = self._host.cluster_id, list_client_urls(self._host)
         ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, urls)]
         may_end = ask_loop(self._host, self._may_end_stops)
+        if may_end and may_be_spent and any(alarm.kind == etcd_stop.KIND for alarm in ours):
+            self._progress.retirement = SPENT
+            return
         if may_end and etcd_stop.end_alarms(client, ours):
             _LOG.warning(GIVEN_UP)
         others = [alarm for alarm in alarms if alarm.kind == etcd_stop.KIND and alarm not in ours]
