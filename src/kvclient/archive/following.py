@@ -90,9 +90,8 @@ class RowCursor(Cursor):
         self.endpoint = endpoint
         if self._is_new_stream:
             header = decode(m.WatchResponse, body).header
-            if (
-                header is not None and header.cluster_id
-            ):  # etcd's gRPC proxy may name none at first
+            # etcd's gRPC proxy may name no cluster at first.
+            if header is not None and header.cluster_id:
                 self.demand_cluster(header.cluster_id)
                 self._is_new_stream = False
         found = None if self._fragments else read_rows(body)
