@@ -5,7 +5,8 @@ with the engine's own words.
 """
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from etcd_charm.cluster.errors import Retry
@@ -13,11 +14,16 @@ from etcd_charm.workload.admin import Admin, ask_revision, set_role
 from etcd_charm.workload.engines.interface import Fingerprint, Maintenance
 from etcd_charm.workload.machine import host
 from etcdwire import messages
+from etcdwire.errors import LEASE_EXISTS
 from kvclient import Client, KvClientError, RequestError
 
 CALL_TIMEOUT_S = 10.0
 SLOW_TIMEOUT_S = 1800.0
 """Defragmenting or hashing gigabytes."""
+PAUSE_LEASE = int.from_bytes(b"jujupaus", "big")
+"""A cluster grants an id only once at a time. Unlike a key, a lease makes no revision and no event."""
+PAUSE_LEASE_S = 60
+"""Longer than a member takes to stop. An action that is cut short holds other pauses up this long."""
 RETRY_NOTICE = re.compile(r"^.*\nRetrying for up to .*\n", re.MULTILINE)
 """What raftkvctl tells someone who waits at a terminal: an error, and that it goes on."""
 
@@ -43,6 +49,24 @@ class Upkeep(Maintenance):
             except (KvClientError, OSError) as error:
                 problem = str(error)
         raise Retry(problem)
+
+    @contextmanager
+    def reserve_pause(self, urls: Sequence[str]) -> Iterator[None]:
+        with Client(urls, tls=self._admin.tls, timeout_s=CALL_TIMEOUT_S) as client:
+            lease = None
+            try:
+                lease = client.lease_grant(PAUSE_LEASE_S, PAUSE_LEASE)
+            except KvClientError as error:
+                if error.message == LEASE_EXISTS.message:
+                    raise Retry(
+                        "not paused: another pause is under way, or was cut short in the last minute"
+                    ) from error
+            try:
+                yield
+            finally:
+                if lease is not None:
+                    with suppress(KvClientError):
+                        client.lease_revoke(lease.lease_id)
 
     def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
         # A read that is told to try again later does so for all its time: it gets the short one.

@@ -163,6 +163,20 @@ def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(
         assert time.monotonic() - began_s < 10
 
 
+def test_a_pause_of_the_primary_holds_up_none_of_its_standby(tmp_path: Path) -> None:
+    care = upkeep.Upkeep(Admin(Paths(charm=tmp_path, root=tmp_path)), Path("raftkvctl"))
+    for name in ("primary", "standby"):
+        (tmp_path / name).mkdir()
+    with Cluster("raftkv", tmp_path / "primary") as primary, care.reserve_pause(primary.endpoints):
+        with pytest.raises(Retry, match="under way"), care.reserve_pause(primary.endpoints):
+            pass
+        flags = ("--follow", primary.endpoints[0])
+        with Cluster("raftkv", tmp_path / "standby", flags=flags) as cluster:
+            wait_for(lambda: "following" in str(look(cluster).standby), 20, "it follows")
+            with care.reserve_pause(cluster.endpoints):
+                pass
+
+
 def test_a_standby_without_a_quorum_still_shows_its_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

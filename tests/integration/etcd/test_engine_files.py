@@ -183,6 +183,17 @@ def test_an_application_is_let_in_for_its_prefix_and_lets_in_nobody_else(
         assert Upkeep(admin, Path("raftkvctl")).list_users([wanted.client_url]) == ("root",)
 
 
+def test_one_unit_at_a_time_reserves_a_pause(started: Started) -> None:
+    admin, wanted = started
+    urls, care = [wanted.client_url], Upkeep(admin, Path("raftkvctl"))
+    with care.reserve_pause(urls):
+        for _ in range(2):  # a refusal releases nothing
+            with pytest.raises(Retry, match="under way"), care.reserve_pause(urls):
+                pass
+    with care.reserve_pause(urls):
+        assert care.read_revision(urls[0]) == 1
+
+
 def test_a_user_gets_all_keys_where_auth_has_never_been_on(started: Started) -> None:
     admin, wanted = started
     urls, upkeep = [wanted.client_url], Upkeep(admin, Path("raftkvctl"))

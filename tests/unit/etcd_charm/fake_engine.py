@@ -199,6 +199,7 @@ class FakeEngine:
         self.looks_count = 0
         self.doors = False
         """Whether this machine remembers where other members are."""
+        self.during_reservation: Callable[[], None] = lambda: None
         self.during_stop: Callable[[], None] = lambda: None
         """What happens elsewhere while the engine stops."""
         self.disk = Disk()
@@ -383,6 +384,10 @@ class FakeEngine:
     def diagnose(self, urls: Sequence[str], *, since: str, at: str) -> str:
         self.cared.append(("diagnose", since, at))
         return self.diagnosis
+
+    def reserve_pause(self, urls: Sequence[str]) -> AbstractContextManager[None]:
+        self.during_reservation()
+        return nullcontext()
 
     def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
         self.cared.append(("compact", revision, physical))

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import (
     DataState,
     Disk,
@@ -136,6 +137,22 @@ def test_a_paused_leader_switches_auth(bench):
         state = follow_wakes(b, change(state, config={"auth-enabled": is_enabled}))
         assert b.engine.access[-1].is_enabled == is_enabled
     assert not b.engine.is_running
+
+
+@pytest.mark.parametrize("is_over", [False, True])
+def test_a_pause_that_another_one_overtakes_stops_nothing(bench, is_over):
+    def overtake():
+        if not is_over:
+            raise Retry("another pause is under way")
+        silence(b, "etcd1")
+
+    b, state = with_three(bench)
+    b.engine.during_reservation = overtake
+    with pytest.raises(testing.ActionFailed, match="not all healthy" if is_over else "under way"):
+        run_action(b, "pause", state)
+    assert StopMember() not in b.engine.steps
+    run_action(b, "pause", state, force=True)
+    assert b.engine.is_paused
 
 
 def test_of_two_units_that_pause_at_once_one_runs_again(bench):

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import ops
 
-from etcd_charm.cluster.facts import Claim, DataState, MemberView, Rebuild, name_member
+from etcd_charm.cluster.facts import Claim, DataState, Facts, MemberView, Rebuild, name_member
 from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
@@ -158,17 +158,29 @@ class MemberActions:
                 self.context.carry_out()
             event.set_results({"output": "paused already"})
             return
-        is_forced = event.params.get("force") is True
-        if not is_forced and not are_others_healthy(facts):
+        if event.params.get("force") is True:
+            self._stop_for_pause(event, facts)
+            return
+        self._demand_spare(facts)
+        others = [url for url in list_urls(demand_view(facts)) if url != facts.serving_url]
+        with self.context.workload.maintenance.reserve_pause(others):
+            _, facts = self.context.observe()  # another pause may have ended since the first look
+            self._demand_spare(facts)
+            self._stop_for_pause(event, facts)
+
+    @staticmethod
+    def _demand_spare(facts: Facts) -> None:
+        if not are_others_healthy(facts):
             raise ActionRefused("the other members are not all healthy: force=true pauses anyway")
-        full = ", ".join(unit for unit in facts.bad_disks if unit != facts.unit)
-        if not is_forced and full:
+        if full := ", ".join(unit for unit in facts.bad_disks if unit != facts.unit):
             raise ActionRefused(f"there is no room to write on {full}: force=true pauses anyway")
         voters = len(facts.view.voters) if facts.view else 0
-        if not is_forced and voters - 1 <= voters // 2:
+        if voters - 1 <= voters // 2:
             raise ActionRefused(
                 f"{voters - 1} of {voters} members are no quorum: force=true pauses anyway"
             )
+
+    def _stop_for_pause(self, event: ops.ActionEvent, facts: Facts) -> None:
         own = facts.member
         if facts.view is not None and own is not None and facts.view.leader_id == own.member_id:
             heir = facts.view.find_heir()
@@ -199,8 +211,8 @@ class MemberActions:
     def _find_lost_quorum(self, event: ops.ActionEvent) -> str:
         """Return why the cluster cannot spare the member that has just stopped.
 
-        Two units that pause at once find each other healthy before. Whoever looks after the second
-        member has stopped sees both gone, so at most one of them stays paused.
+        Another one may have crashed meanwhile, or paused without a reservation. Whoever looks after the
+        second member has stopped sees both gone, so at most one of them stays paused.
         """
         if event.params.get("force"):
             return ""

@@ -389,6 +389,12 @@ class Maintenance(Protocol):
     Each call raises `Retry`, with the engine's message or because no member answers.
     """
 
+    def reserve_pause(self, urls: Sequence[str]) -> AbstractContextManager[None]:
+        """Keep other units from pausing within the block; raise `Retry` only if one does so now.
+
+        A cluster that takes no writes reserves nothing, and the block runs all the same.
+        """
+
     def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
         """Forget history below a revision (0: the present one) and return it."""
 
