@@ -346,3 +346,13 @@ def test_a_member_that_may_complete_the_quorum_from_a_new_address_keeps_its_data
     plan = decide(facts(1, view=view(member(1), *lost)))
     assert not plan.steps
     assert "this unit's vote" in plan.waiting.reason
+
+
+@pytest.mark.parametrize("is_reached", [False, True])
+def test_a_leaver_that_votes_under_a_former_name_does_not_stop(is_reached):
+    own = member(5, is_reachable=is_reached)
+    seen = view(member(1), own, member(6, is_reachable=False))
+    known = facts(1, is_dying=True, view=seen, client_url=own.client_urls[0])
+    assert decide_leave(known).farewell is Farewell.RETRY
+    removed = dataclasses.replace(known, view=view(member(1)))
+    assert decide_leave(removed).farewell is Farewell.STOP

@@ -42,7 +42,7 @@ from etcd_charm.cluster.facts import (
     name_member,
     number_of,
 )
-from etcd_charm.cluster.members.membership import keeps_quorum_without
+from etcd_charm.cluster.members.membership import await_listing, keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import describe_hold
 from etcdwire.data_classes import frozen
 
@@ -51,6 +51,10 @@ LEAVE_TRIES = 20
 SUCCESSOR_TRIES = 600
 """A new machine takes minutes to boot. After at least ten of them the hook fails, Juju repeats."""
 LEAVE_PAUSE_S = 1.0
+NO_QUORUM = (
+    "no quorum answers, and the only copy of the data may be here: start the other members, or run "
+    "rebuild-cluster"
+)
 
 
 class Farewell(enum.Enum):
@@ -138,13 +142,19 @@ def decide_leave(facts: Facts) -> LeaveDecision:
             return LeaveDecision(Farewell.RETRY, reason=reason)
         return LeaveDecision(Farewell.START, reason="its member does not start")
     if view is None:
-        return LeaveDecision(Farewell.RETRY, reason="no member answers")
+        return LeaveDecision(Farewell.RETRY, reason=NO_QUORUM)
     own = facts.member
     if own is None:
-        if view.has_quorum:
-            return LeaveDecision(Farewell.STOP, reason="it is off the member list")
-        return LeaveDecision(Farewell.RETRY, reason="the member list is not current")
+        return _decide_unlisted(facts, view)
     return _decide_removal(facts, view, own)
+
+
+def _decide_unlisted(facts: Facts, view: ClusterView) -> LeaveDecision:
+    if not view.has_quorum:
+        return LeaveDecision(Farewell.RETRY, reason=NO_QUORUM)
+    if facts.engine.is_running and (waiting := await_listing(facts, view)):
+        return LeaveDecision(Farewell.RETRY, reason=waiting.reason)
+    return LeaveDecision(Farewell.STOP, reason="it is off the member list")
 
 
 def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDecision:
@@ -154,11 +164,7 @@ def _decide_removal(facts: Facts, view: ClusterView, own: MemberView) -> LeaveDe
     if not view.has_quorum:
         if len(reachable) > len(view.voters) // 2:
             return LeaveDecision(Farewell.RETRY, own.member_id, reason="no Raft leader now")
-        reason = (
-            "the cluster has no quorum, and the only copy of the data may be here: start the other "
-            "members, or run rebuild-cluster"
-        )
-        return LeaveDecision(Farewell.RETRY, own.member_id, reason=reason)
+        return LeaveDecision(Farewell.RETRY, own.member_id, reason=NO_QUORUM)
     if full := facts.list_full_after_leaving(own):
         reason = (
             f"leaving once the disk of {', '.join(full)} has room: writes would fail until then"

@@ -218,15 +218,21 @@ def decide_membership(facts: Facts) -> Plan:
         reason = facts.engine.start_progress or "waiting for the cluster to answer with a quorum"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if member is None:
-        if any(one.takes_part and facts.serving_url in one.client_urls for one in view.members):
-            reason = "its member is still listed under a former unit's name"
-            return Plan(waiting=Waiting(reason, WokenBy.TIMER, PROMOTE_SOON_S))
-        if sum(voter.takes_part for voter in view.voters) <= len(view.voters) // 2:
-            # etcd votes from a new address before the list has its name, or where clients reach it.
-            reason = "waiting for more members to answer: the quorum may rest on this unit's vote"
-            return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
-        return _decide_removed()
+        waiting = await_listing(facts, view)
+        return Plan(waiting=waiting) if waiting else _decide_removed()
     return _decide_own_change(facts, member) or decide_for_others(facts, view)
+
+
+def await_listing(facts: Facts, view: ClusterView) -> Waiting | None:
+    """Return why a running member may still vote, although a current list lacks this unit's name."""
+    if any(one.takes_part and facts.serving_url in one.client_urls for one in view.members):
+        reason = "its member is still listed under a former unit's name"
+        return Waiting(reason, WokenBy.TIMER, PROMOTE_SOON_S)
+    if sum(voter.takes_part for voter in view.voters) <= len(view.voters) // 2:
+        # etcd votes from a new address before the list has its name, or where clients reach it.
+        reason = "waiting for more members to answer: the quorum may rest on this unit's vote"
+        return Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S)
+    return None
 
 
 def _decide_stopped(facts: Facts) -> Plan:
