@@ -84,6 +84,8 @@ class Teardown:
             case Farewell.STAY:
                 logger.info("not stopping the engine: %s", decision.reason)
                 self._reconciler.show(decision.reason)
+            case Farewell.RETRY:
+                self._reconciler.show(f"not leaving yet: {decision.reason}")
 
     def _look(self) -> LeaveDecision:
         try:

@@ -172,6 +172,19 @@ def test_a_lost_quorum_holds_the_unit_as_long_as_it_has_data(bench):
     assert len(b.engine.cluster.members) == 3, "the ghost rule finishes it"
 
 
+def test_the_status_says_why_a_leaver_waits_for_the_quorum(bench):
+    def set_others(*, is_running: bool) -> None:
+        for member in list(b.engine.cluster.members.values())[1:]:
+            member.is_running = is_running
+
+    b, state = leaver(bench, "etcd1", "etcd2")
+    set_others(is_running=False)
+    b.engine.during_rest = lambda: set_others(is_running=True)
+    b.run(b.context.on.stop(), state)
+    assert any("only copy" in status.message for status in b.context.unit_status_history)
+    assert b.engine.has_left
+
+
 def test_storage_that_goes_from_a_living_unit_stops_the_engine_only(bench):
     b = bench(units={"etcd/0": "active", "etcd/1": "active"})
     storage = testing.Storage("data")
