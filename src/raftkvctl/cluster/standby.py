@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -86,28 +87,20 @@ def _without_login(options: Options) -> Options:
     return replace(options, username="", password="")
 
 
-def _knows_leader(options: Options, url: str) -> bool:
-    try:
-        with _connect_once(options, url) as client:
-            return bool(client.status().leader_id)
-    except Unavailable:
-        return False
-    except KvClientError:  # the user may lack the right to ask
-        return True
-
-
-def _ask_member(options: Options, client: Client) -> _Member:
+def _ask_member(client: Client) -> _Member:
     part = client.call(
         m.SERVICE + b"StandbyStatus", m.StandbyStatusRequest(), m.StandbyStatusResponse
     )
-    url = client.preferred_endpoint
-    return _Member(url, part, part.is_reader or _knows_leader(options, url))
+    url, knows_leader = client.preferred_endpoint, False
+    with suppress(KvClientError):
+        knows_leader = part.is_reader or bool(client.status(url).leader_id)
+    return _Member(url, part, knows_leader)
 
 
 def _ask_first(options: Options) -> _Member:
     """A command is for the cluster of this member: endpoints may name both a primary and its standby."""
     with connect(_without_login(options)) as client:
-        return _ask_member(options, client)
+        return _ask_member(client)
 
 
 def _ask_each(options: Options, urls: Iterable[str], cluster_id: int) -> Iterator[_Member]:
@@ -115,7 +108,7 @@ def _ask_each(options: Options, urls: Iterable[str], cluster_id: int) -> Iterato
     for url in urls:
         try:
             with _connect_once(_without_login(options), url) as client:
-                member = _ask_member(options, client)
+                member = _ask_member(client)
         except KvClientError:
             continue
         if member.cluster_id == cluster_id:
