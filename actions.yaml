@@ -270,7 +270,7 @@ pause:
   description: |
     Stop this unit's member until the action resume.
     Use it for work on the machine. Leadership is handed over first. Refused unless all other members
-    are healthy.
+    are healthy, and none is about to leave or restart.
   params:
     force:
       type: boolean

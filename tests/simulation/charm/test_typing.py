@@ -98,6 +98,7 @@ def find_fault(folder: Path, kind: type[WholeModel], action: str, *, has_typo: b
         for right in (("port", 2479), ("quota", "4G")):
             model.configure(*right)
             settle(model)
+        pass_hours(model)  # no member pauses before the others have restarted
         snapshot = str(next(folder.glob("snapshot-*.db")))
         parameters = {
             "restore": {"path": snapshot, **({} if has_typo else {"target": snapshot})},

@@ -17,6 +17,7 @@ from etcd_charm.cluster.facts import (
     StandbyView,
 )
 from etcd_charm.cluster.steps import ForceAlone, StopForRebuild, StopMember
+from etcd_charm.reconcile.relations import bags
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_reconcile_hooks import change, with_peers
@@ -153,6 +154,18 @@ def test_a_pause_that_another_one_overtakes_stops_nothing(bench, is_over):
     assert StopMember() not in b.engine.steps
     run_action(b, "pause", state, force=True)
     assert b.engine.is_paused
+
+
+@pytest.mark.parametrize(
+    ("life", "wish", "reason"), [("dying", "", "leaving"), ("active", "c2", "about to restart")]
+)
+def test_no_member_pauses_while_another_is_about_to_stop(bench, life, wish, reason):
+    b, state = with_three(bench)
+    b.goal_state.units["etcd/1"] = life
+    state = change(state, relations=with_peers(state, {1: {bags.RESTART: wish}}))
+    with pytest.raises(testing.ActionFailed, match=f"etcd/1 is {reason}"):
+        run_action(b, "pause", state)
+    assert StopMember() not in b.engine.steps
 
 
 def test_of_two_units_that_pause_at_once_one_runs_again(bench):

@@ -149,6 +149,20 @@ def are_others_healthy(facts: Facts) -> bool:
     )
 
 
+def describe_next_stop(facts: Facts) -> str:
+    """Return which other voter is about to stop: it may have counted on this one already."""
+    if facts.view is None or facts.member is None or not facts.member.takes_part:
+        return ""
+    voters = {voter.name for voter in facts.view.voters}
+    for unit in sorted(facts.units_known - facts.units_alive):
+        if name_member(unit) in voters:
+            return f"{unit} is leaving"
+    for peer in facts.peers:
+        if peer.restart_wanted and peer.unit in facts.units_alive:
+            return f"{peer.unit} is about to restart"
+    return ""
+
+
 def _is_healthy(member: MemberView) -> bool:
     return member.takes_part and not member.is_learner
 

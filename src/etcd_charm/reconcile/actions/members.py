@@ -10,7 +10,7 @@ from etcd_charm.cluster.facts import Claim, DataState, Facts, MemberView, Rebuil
 from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
-from etcd_charm.cluster.members.rollout import are_others_healthy
+from etcd_charm.cluster.members.rollout import are_others_healthy, describe_next_stop
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.status import CUT_OFF, FENCED, describe_bad_disk
 from etcd_charm.reconcile.actions.context import (
@@ -179,6 +179,8 @@ class MemberActions:
             raise ActionRefused(
                 f"{voters - 1} of {voters} members are no quorum: force=true pauses anyway"
             )
+        if reason := describe_next_stop(facts):
+            raise ActionRefused(f"{reason}: force=true pauses anyway")
 
     def _stop_for_pause(self, event: ops.ActionEvent, facts: Facts) -> None:
         own = facts.member
