@@ -163,7 +163,7 @@ def test_a_lost_quorum_holds_the_unit_as_long_as_it_has_data(bench):
     b, state = leaver(bench, "etcd1", "etcd2")
     for member in list(b.engine.cluster.members.values())[1:]:
         member.is_running = False
-    with pytest.raises(testing.errors.UncaughtCharmError, match="only copy"):
+    with pytest.raises(testing.errors.UncaughtCharmError, match=r"only copy.*add a unit"):
         b.run(b.context.on.stop(), state)
     assert b.engine.is_running
     b.engine.data = DataState.NEW

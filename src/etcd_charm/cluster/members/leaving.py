@@ -52,9 +52,10 @@ SUCCESSOR_TRIES = 600
 """A new machine takes minutes to boot. After at least ten of them the hook fails, Juju repeats."""
 LEAVE_PAUSE_S = 1.0
 NO_QUORUM = (
-    "no quorum answers, and the only copy of the data may be here: start the other members, or run "
-    "rebuild-cluster"
+    "no quorum answers, and the only copy of the data may be here: start the other members, or add "
+    "a unit and run rebuild-cluster"
 )
+"""Without a new unit, removing the lost ones would look like the end of the application."""
 
 
 class Farewell(enum.Enum):
