@@ -13,6 +13,7 @@ from etcd_charm.cluster.facts import NO_MEMBER, ClusterView, Facts
 from etcd_charm.cluster.members.leaving import (
     LEAVE_PAUSE_S,
     LEAVE_TRIES,
+    NO_QUORUM,
     Farewell,
     LeaveDecision,
     decide_leave,
@@ -44,7 +45,7 @@ class Teardown:
         """
         if self._reconciler.find_neighbour():
             return  # the etcd here is another unit's
-        tries, last = 0, Farewell.RETRY
+        tries, last = 0, LeaveDecision(Farewell.RETRY)
         while True:
             decision = self._look()
             if decision.farewell is Farewell.SERVE:
@@ -55,10 +56,12 @@ class Teardown:
                 self._workload.stop()
                 self._reconciler.conclude()
                 return
-            tries = tries + 1 if decision.farewell is last else 1
+            tries = tries + 1 if decision.farewell is last.farewell else 1
             if tries == 1:
                 self._begin_waiting(decision)
-            last = decision.farewell
+            if decision.farewell is Farewell.RETRY and decision.reason != last.reason:
+                self._show_hold(decision.reason)
+            last = decision
             if tries >= decision.tries:
                 break
             self._workload.sleep(LEAVE_PAUSE_S)
@@ -84,8 +87,12 @@ class Teardown:
             case Farewell.STAY:
                 logger.info("not stopping the engine: %s", decision.reason)
                 self._reconciler.show(decision.reason)
-            case Farewell.RETRY:
-                self._reconciler.show(f"not leaving yet: {decision.reason}")
+
+    def _show_hold(self, reason: str) -> None:
+        """Say it now: a hook that fails collects no status, and a leaver stays the Juju leader."""
+        self._reconciler.show(f"not leaving yet: {reason}")
+        if reason == NO_QUORUM:
+            self._reconciler.block_app(f"{self._reconciler.unit} cannot leave: no quorum answers")
 
     def _look(self) -> LeaveDecision:
         try:

@@ -185,6 +185,11 @@ class Reconciler:
         """Show at once what a long hook waits for; its end shows the status of the unit again."""
         self._charm.unit.status = ops.MaintenanceStatus(message)
 
+    def block_app(self, message: str) -> None:
+        """Show at once that the application needs the operator, if this unit leads."""
+        if self._charm.unit.is_leader():
+            self._charm.app.status = ops.BlockedStatus(message)
+
     def wake(self, reason: str) -> None:
         """Have a timer run the next hook of this unit as soon as this one has ended."""
         self._workload.schedule_wake(self.unit, SOON_S, reason)

@@ -180,8 +180,10 @@ def test_the_status_says_why_a_leaver_waits_for_the_quorum(bench):
     b, state = leaver(bench, "etcd1", "etcd2")
     set_others(is_running=False)
     b.engine.during_rest = lambda: set_others(is_running=True)
-    b.run(b.context.on.stop(), state)
+    state = b.run(b.context.on.stop(), state)
     assert any("only copy" in status.message for status in b.context.unit_status_history)
+    shown = [*b.context.app_status_history, state.app_status]
+    assert testing.BlockedStatus("etcd/0 cannot leave: no quorum answers") in shown
     assert b.engine.has_left
 
 
