@@ -126,10 +126,11 @@ def test_refusals_that_may_pass_end_it_only_if_they_do_not(
     refusal: ApiError, looks: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An etcd refuses a read during which users changed. Here one look in between is answered."""
+    tries = 2 if refusal is AUTH_OLD_REVISION else 1  # the client itself repeats such a call once
     monkeypatch.setattr(following, "PAUSE_S", 0)
 
     def behave(line: Line, stream_id: int) -> None:
-        if len(server.calls) in (1, 4):
+        if len(server.calls) in (1, 2 * tries + 2):
             line.answer(stream_id)
         else:
             line.fail(stream_id, refusal.code, refusal.message)
@@ -140,4 +141,6 @@ def test_refusals_that_may_pass_end_it_only_if_they_do_not(
         pytest.raises(RequestError, match=refusal.message),
     ):
         Following(client, Collector(8), lambda *_: None, print).run()
-    assert len(server.calls) == 2 * looks + 2, "a refused look is followed by a question why"
+    assert len(server.calls) == 2 * tries * looks + 2, (
+        "a refused look is followed by a question why"
+    )
