@@ -20,7 +20,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks.side_by_side import Side, alternate, describe_run  # noqa: E402
 
-LOADS = ("v3 put 1x1", "v3 put 8x8", "v3 put 16x16", "kubernetes update 8x8", "auth put 8x8")
+LOADS = ("v3 put 8x8", "v3 put 16x16", "v3 txn 8x8")
 ROUNDS = 4
 """With one pair of clusters: equal processes differ by some percent for as long as they live."""
 Round = tuple[dict[str, Any], dict[str, Any]]
@@ -54,7 +54,9 @@ def describe_change(rounds: list[Round], figure: str) -> str:
 def main() -> None:
     """Measure, and write the table."""
     parser = argparse.ArgumentParser(prog="./run bench audit", description=__doc__)
-    parser.add_argument("--pairs", type=int, default=8, help="of clusters")
+    parser.add_argument(
+        "--pairs", type=int, default=4, help="of clusters; each takes a minute or two"
+    )
     pairs = parser.parse_args().pairs
     if pairs < 1:
         parser.error("--pairs: one at least")
