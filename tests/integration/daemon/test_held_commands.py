@@ -12,10 +12,10 @@ from etcdwire.http import grpc
 from etcdwire.own_services import standby as api
 from etcdwire.protobuf import encode
 from kvclient import Client, RequestError, Unavailable
+from kvclient.archive.phases import read_status
 from kvclient.connections.connection import request_headers
 from raftkv.backend.environment import Environment
 from raftkv.backend.schema import Table
-from raftkv.server.following.calls import read_status
 from tests.integration.daemon.test_standby import standby_of
 from tests.kit.servers import Cluster, Process
 from tests.kit.waiting import wait_for
