@@ -210,7 +210,7 @@ class AuditLines:
     def lines_of_puts(self, puts: Iterable[EndedPut], ended_s: float) -> str:
         """Lines for writes that ended together.
 
-        Most requests are such: here one costs a tenth of what ``line`` takes.
+        Most requests are such: they share the parts of a line that are equal.
         """
         if self._is_filtered:
             puts = filter(self._may_be_wanted, puts)
