@@ -31,8 +31,6 @@ from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 
 _TXN: Final = b"/etcdserverpb.KV/Txn"
-_USUAL_OPS_MAX: Final = 8
-"""A longer transaction is not read twice to find out that it is unusual."""
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 _LEASE_REVOKE: Final = b"/etcdserverpb.Lease/LeaseRevoke"
 _READS: Final = frozenset(
@@ -75,7 +73,7 @@ def audit(host: Host, call: Call, path: bytes, message: bytes, sender: Sender) -
     sink = host.audit
     if sink is None:
         return call
-    usual = read_usual_txn(message, _USUAL_OPS_MAX) if path == _TXN else None
+    usual = read_usual_txn(message, host.limits.max_txn_ops) if path == _TXN else None
     if usual is None and not is_logged(sink, path, message):
         return call
     audited = _AuditedCall(path, message, sender, time.time())

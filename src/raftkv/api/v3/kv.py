@@ -19,6 +19,7 @@ from etcdwire.messages import (
 from etcdwire.protobuf import TooDeepError, decode_request
 from etcdwire.usual_txn import UsualTxn, read_usual_txn
 from raftkv.api import limits
+from raftkv.api.audit.lines import AuditedRequest
 from raftkv.api.calls import (
     AlteredCall,
     Call,
@@ -129,7 +130,10 @@ def compact(host: Host, call: Call, data: bytes) -> None:
 def txn(host: Host, call: Call, data: bytes) -> None:
     """Txn; one that only reads does not go through the log."""
     if call.identity is None:
-        usual = read_usual_txn(data, host.limits.max_txn_ops)
+        if host.audit is not None and isinstance(call, AuditedRequest):
+            usual = call.usual
+        else:
+            usual = read_usual_txn(data, host.limits.max_txn_ops)
         if usual is not None:
             _propose_usual_txn(host, call, data, usual)
             return
