@@ -30,11 +30,14 @@ LAST = 10
 
 
 def draw_rows(chance: random.Random, first: int, life: bytes) -> list[Row]:
-    events = (
-        m.Event(chance.randrange(2), m.KeyValue(b"%s/%d" % (life, i), 2, revision, 1, b"v"))
-        for revision in range(first, LAST + 1)
-        for i in range(chance.randint(1, 3))
-    )
+    """Some revisions end with a change that is the same in each life, as a counter's is."""
+    events = []
+    for revision in range(first, LAST + 1):
+        for i in range(chance.randint(1, 3)):
+            row = m.KeyValue(b"%s/%d" % (life, i), 2, revision, 1, b"v")
+            events.append(m.Event(chance.randrange(2), row))
+        if revision % 2:
+            events.append(m.Event(0, m.KeyValue(b"counter", 2, revision, 1, b"v")))
     return list(rows_of(events))
 
 

@@ -21,7 +21,7 @@ import re
 import struct
 import zlib
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -48,6 +48,9 @@ _HASH_BYTES: Final = 32
 _LEVEL: Final = 1
 """zlib's fastest: the archiver shares its machine with a member."""
 _NAME: Final = re.compile(r"(\d{16})-(\d{16})" + re.escape(SUFFIX))
+
+LinkCheck = Callable[[bytes], bool | None]
+"""Whether a link is that of a snapshot's last revision; nothing if the snapshot does not tell."""
 
 
 class SegmentError(ValueError):

@@ -6,7 +6,7 @@ import contextlib
 import fcntl
 import os
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -16,6 +16,7 @@ from etcdwire.changes.segments import (
     HEADER_BYTES,
     SUFFIX,
     Header,
+    LinkCheck,
     Moment,
     Segment,
     SegmentError,
@@ -23,6 +24,7 @@ from etcdwire.changes.segments import (
     add_leases,
     decode_header,
     decode_segment,
+    make_link,
     name_segment,
     parse_name,
 )
@@ -353,7 +355,7 @@ class History:
                 raise ArchiveError(f"{self.describe_end()}: {remedy}")
 
     def rows(
-        self, last: int, newest: Row = (0, b""), read_link: Callable[[], bytes] = bytes
+        self, last: int, newest: Row = (0, b""), has_link: LinkCheck = lambda _: None
     ) -> Iterator[Row]:
         """All changes after the beginning, up to a revision.
 
@@ -362,8 +364,7 @@ class History:
         Args:
             last: the revision.
             newest: the last row of the snapshot, to see that both are of one history.
-            read_link: gives ``make_link`` of the snapshot's revision, or nothing if that is not
-                known; for a folder that begins behind it.
+            has_link: compares its whole last revision, where that row is not enough.
 
         Raises:
             ArchiveError: a file is damaged, or of another history than what comes before it.
@@ -375,12 +376,10 @@ class History:
             span = Span(segment.header.first, segment.header.last)
             known = revision_of(newest)
             is_same = not span.first <= known <= span.last  # then there is nothing to compare
-            if span.first <= known == self.revision:
-                is_checked = True
-            elif not is_checked and span.first == self.revision + 1 <= last:
-                is_checked = self._demand_link(segment, read_link)
-            self.is_unchecked = not is_checked and last > self.revision
             try:
+                if not is_checked and span.first <= min(self.revision + 1, last):
+                    is_checked = self._demand_snapshot(segment, newest, has_link)
+                self.is_unchecked = not is_checked and last > self.revision
                 for row in segment.rows():
                     revision = revision_of(row)
                     if revision <= end:
@@ -400,16 +399,23 @@ class History:
                 raise ArchiveError(self.describe_end(end, reason)) from None
             end = span.last
 
-    def _demand_link(self, segment: Segment, read_link: Callable[[], bytes]) -> bool:
-        """Compare the snapshot with a segment that begins behind it; whether that was possible.
+    def _demand_snapshot(self, segment: Segment, newest: Row, has_link: LinkCheck) -> bool:
+        """Compare the snapshot's last revision with a segment that has it, or begins behind it;
+        whether that was possible.
 
         Raises:
             ArchiveError: they are of two histories.
         """
-        link = segment.link and read_link()
-        if link and link != segment.link:
+        link = segment.link
+        if segment.header.first <= self.revision:
+            rows = [row for row in segment.rows() if revision_of(row) == self.revision]
+            if rows == [newest]:  # a row has its place, so the snapshot has no other one either
+                return True
+            link = make_link(rows, self.revision)
+        is_same = has_link(link) if link else None
+        if is_same is False:
             raise self._refuse_foreign(segment, self.revision)
-        return bool(link)
+        return bool(is_same)
 
 
 def _is_same(one: Row, other: Row) -> bool:

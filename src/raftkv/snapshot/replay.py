@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
 from etcdwire.changes.rows import Row, revision_of
-from etcdwire.changes.segments import make_link
+from etcdwire.changes.segments import LinkCheck, make_link
 from etcdwire.protobuf import encode
 from raftkv.bbolt.reader import Database
 from raftkv.bbolt.writer import write_database
@@ -30,26 +30,27 @@ class Continuation(Protocol):
     def leases(self) -> Mapping[int, int]:
         """Granted seconds of the leases that the changes name, 0 if unknown; known at their end."""
 
-    def follow(self, revision: int, newest: Row, read_link: Callable[[], bytes]) -> Iterator[Row]:
+    def follow(self, revision: int, newest: Row, has_link: LinkCheck) -> Iterator[Row]:
         """The changes after a revision, whose last row is given, in order and without a gap.
 
-        ``read_link`` gives ``make_link`` of that revision, if known. It reads the whole snapshot.
+        ``has_link`` reads the whole snapshot.
         """
 
 
 def follow(database: Database, newest: Row, continuation: Continuation) -> Iterator[Row]:
     """The changes after a snapshot, whose last row is given."""
     revision = max(_read_revision(database), revision_of(newest))
-    return continuation.follow(revision, newest, partial(_read_link, database, revision))
+    return continuation.follow(revision, newest, partial(_has_link, database, revision))
 
 
-def _read_link(database: Database, revision: int) -> bytes:
-    """Of the last revision; empty if a compaction may have taken some of its rows."""
-    if _read_compacted(database) >= revision:
-        return b""
+def _has_link(database: Database, revision: int, link: bytes) -> bool | None:
+    """See ``LinkCheck``. A compaction up to the last revision may have taken some of its rows."""
     first = form.encode_revision(revision)
     rows = (form.import_row(key, value) for key, value in database.rows(form.KEY) if key >= first)
-    return make_link(((int.from_bytes(raw, "big"), row) for raw, row in rows), revision)
+    own = make_link(((int.from_bytes(raw, "big"), row) for raw, row in rows), revision)
+    if own == link:
+        return True
+    return False if own and _read_compacted(database) < revision else None
 
 
 def merge_leases(

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from etcdwire.changes.rows import Row
+from etcdwire.changes.segments import LinkCheck
 from etcdwire.data_classes import changeable
 from kvclient.archive.folder import History
 from kvclient.archive.times import parse_time
@@ -48,7 +49,7 @@ class Continuation:
         return self.history.leases if self.history else {}
 
     def follow(
-        self, revision: int, newest: Row, read_link: Callable[[], bytes] = bytes
+        self, revision: int, newest: Row, has_link: LinkCheck = lambda _: None
     ) -> Iterator[Row]:
         """The changes after a snapshot.
 
@@ -64,7 +65,7 @@ class Continuation:
             history.demand_end()
             self.revision = history.last_revision
         history.demand(self.revision)
-        return history.rows(self.revision, newest, read_link)
+        return history.rows(self.revision, newest, has_link)
 
     def warn_if_unchecked(self, snapshot: Path) -> None:
         """Say so if the changes that were read may be of another history than the snapshot."""
