@@ -657,7 +657,9 @@ class LocalWorkload(Workload):
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         archiving.end(self._paths, unit, brings_rest=brings_rest)
 
-    def replay_changes(self, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
+    def replay_changes(
+        self, archive: Path, changes: Path, arguments: Sequence[str]
+    ) -> tuple[Path, bool]:
         return archiving.replay(self._paths, archive, changes, arguments)
 
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:

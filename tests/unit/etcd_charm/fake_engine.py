@@ -526,9 +526,11 @@ class FakeEngine:
         if self.archiving is not None:
             self.archiving = replace(self.archiving, collects=False) if brings_rest else None
 
-    def replay_changes(self, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
+    def replay_changes(
+        self, archive: Path, changes: Path, arguments: Sequence[str]
+    ) -> tuple[Path, bool]:
         self.replayed = (sorted(path.name for path in changes.iterdir()), list(arguments))
-        return archive
+        return archive, False
 
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         return after_s + 86_400 if after_s else None

@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import shutil
 import sys
 from dataclasses import replace
@@ -43,6 +44,7 @@ from etcdwire.changes.segments import (
 from etcdwire.hot import encode_key_value
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time, parse_time
+from tests.simulation.test_verified_archives import cut, draw_rows, save
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
@@ -527,11 +529,36 @@ def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
     with pytest.raises(NeedsOperator, match="needs more than 1 MiB"):
         replay(paths, source, changes, [])
     usage.free += 1 << 20
-    assert replay(paths, source, changes, []).stat().st_size == 2 << 20
+    assert replay(paths, source, changes, [])[0].stat().st_size == 2 << 20
     usage.free = MEMBER_BYTES
     archive = ArchiveStore(store, "app")
     with pytest.raises(NeedsOperator, match="have to stay"):
         archive.fetch(archive.list_restorable()[0], changes)
+
+
+@pytest.mark.parametrize("first", [5, 6])
+def test_a_replay_tells_whether_the_engine_could_compare_histories(first, tmp_path):
+    paths, changes = Paths(charm=tmp_path, root=tmp_path), tmp_path / "changes"
+    changes.mkdir()
+    tool = paths.engine / "bin/raftkvctl"
+    tool.parent.mkdir(parents=True)
+    tool.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m raftkvctl "$@"')
+    tool.chmod(0o755)
+    rows, builder = draw_rows(random.Random(0), 2, b"k"), SegmentBuilder(1)
+    save(source := tmp_path / "5.db", cut(rows, 2, 5), 0)
+    builder.add(cut(rows, first, 9), NOON)
+    (changes / name_segment(first, 9)).write_bytes(builder.finish({}))
+    assert replay(paths, source, changes, [])[1] == (first == 6)
+
+
+@pytest.mark.parametrize("action", ["restore", "verify-snapshot"])
+@pytest.mark.parametrize("is_unchecked", [True, False])
+def test_an_action_warns_of_histories_that_were_not_compared(bench, store, action, is_unchecked):
+    b, state = related(bench)
+    b.engine.store = place_in(state, store)
+    b.engine.replay_changes = lambda source, *_: (source, is_unchecked)
+    warning = act(b, state, action, revision=12).get("warning", "")
+    assert ("00.00.01.tar.gz and the changes after it" in warning) == is_unchecked
 
 
 def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, tmp_path):

@@ -24,6 +24,10 @@ KEEP_TIME: Final = "another history may have the same revisions, so keep time= b
 BEFORE_RESTORE: Final = (
     "these changes are from before a restore, and those after it need a snapshot from after it"
 )
+UNCHECKED: Final = (
+    "whether {} and the changes after it are of the same history could not be checked: that matters "
+    "only if the cluster lost changes after this snapshot"
+)
 
 
 class Past:
@@ -60,8 +64,10 @@ class Past:
         return {"restorable": "\n".join(lines)} if lines else {}
 
     @contextmanager
-    def find_source(self, event: ops.ActionEvent) -> Iterator[Path]:
-        """Give a snapshot of the time or revision that an action names; it goes again.
+    def find_source(self, event: ops.ActionEvent) -> Iterator[tuple[Path, str]]:
+        """Give a snapshot of the time or revision that an action names, and any warning about it.
+
+        The snapshot goes again.
 
         Raises:
             ActionRefused: the parameters mean nothing.
@@ -86,12 +92,12 @@ class Past:
                 revision = archive.fetch_until(chosen, point, changes)
                 time = format_time(point.second)
                 until = f"--to-revision={revision}" if revision else f"--to-time={time}"
-                later = self._workload.replay_changes(source, changes, [until])
+                later, is_unchecked = self._workload.replay_changes(source, changes, [until])
             except NeedsOperator as need:
                 reason = str(need).replace(f"{changes}/", "").replace(str(changes), "the archive")
                 advice = _list_advice(chosen, point, present)
                 raise NeedsOperator("; ".join((reason, *advice))) from need
-            yield later
+            yield later, UNCHECKED.format(chosen.base.snapshot_id) if is_unchecked else ""
 
 
 def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator[str]:

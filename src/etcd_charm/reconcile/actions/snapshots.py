@@ -86,6 +86,11 @@ def _demand_voter(facts: Facts) -> None:
         raise Retry("this unit has not joined yet, and may lack data: run this on another unit")
 
 
+def _warn(event: ops.ActionEvent, *warnings: str) -> None:
+    if any(warnings):
+        event.set_results({"warning": "\n".join(filter(None, warnings))})
+
+
 class SnapshotActions:
     """Actions on snapshots."""
 
@@ -241,8 +246,9 @@ class SnapshotActions:
         wanted = juju.describe_wanted()
         if wanted is None:
             raise ActionRefused("the unit is not set up yet: wait until it is active")
-        with self._find_source(event) as source:
+        with self._find_source(event) as (source, warning):
             proof = self.context.workload.verify_snapshot(wanted, juju.storage, source)
+        _warn(event, warning)
         given = [event.params[name] for name in ("time", "revision", "id") if name in event.params]
         name = given[0] if given else source
         event.set_results(
@@ -273,7 +279,7 @@ class SnapshotActions:
             raise ActionRefused("this unit is paused: run the action resume first")
         order = Restore(secrets.token_hex(4), juju.unit, make_token(), gathers=True)
         # Its time counts from when all is ready: to prepare large data takes long.
-        with self._find_source(event) as source:
+        with self._find_source(event) as (source, warning):
             options = self._read_restore_options(event, facts, order, source)
             report = self.context.workload.prepare_restore(wanted, juju.storage, options)
         event.log(f"the snapshot is good: revision {report.revision}; stopping the members")
@@ -289,8 +295,7 @@ class SnapshotActions:
                 bags.write(bag, {bags.RESTORE_FAILURE: ""})
                 raise ActionRefused(f"nothing was restored: {obstacle}")
         self._say_restored(event, juju, order, report.revision)
-        if report.v2_left is not None:
-            event.set_results({"warning": V2_LEFT.format(report.v2_left)})
+        _warn(event, warning, V2_LEFT.format(report.v2_left) if report.v2_left else "")
 
     def _read_restore_options(
         self, event: ops.ActionEvent, facts: Facts, order: Restore, source: Path
@@ -361,18 +366,18 @@ class SnapshotActions:
         event.set_results({"output": text})
 
     @contextmanager
-    def _find_source(self, event: ops.ActionEvent) -> Iterator[Path]:
-        """Give the snapshot that an action is about; one from the bucket goes again."""
+    def _find_source(self, event: ops.ActionEvent) -> Iterator[tuple[Path, str]]:
+        """Give the snapshot that an action is about, and any warning; one from the bucket goes again."""
         path = read_path(event, "path")
         if "time" in event.params or "revision" in event.params:
             if path is not None:
                 raise ActionRefused("path= is one snapshot, without the changes that follow it")
-            with self._past.find_source(event) as source:
-                yield source
+            with self._past.find_source(event) as found:
+                yield found
             return
         snapshot_id = read_text(event, "id")
         if not snapshot_id:
-            yield path or self._fetch_snapshot()
+            yield path or self._fetch_snapshot(), ""
             return
         if path is not None:
             raise ActionRefused("say either path= or id=")
@@ -395,7 +400,7 @@ class SnapshotActions:
                 raise ActionRefused(
                     f"no room for {snapshot_id} at {folder}: {error.strerror}"
                 ) from error
-            yield source
+            yield source, ""
 
     def _fetch_snapshot(self) -> Path:
         source = fetch_resource(self.context.charm.model, "snapshot")

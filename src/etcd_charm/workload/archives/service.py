@@ -34,6 +34,8 @@ REPORT: Final = "report.json"
 SPOOL: Final = "changes"
 """A folder for each history."""
 REPLAY_S: Final = 1800.0
+UNCHECKED: Final = "are of the same history could not be checked"
+"""From a warning of `snapshot replay`."""
 SILENT_S: Final = 180
 """Beyond the age of a segment. An archiver that works shows its progress each minute."""
 
@@ -133,8 +135,10 @@ def _render(paths: Paths, unit: str, *, collects: bool) -> str:
     )
 
 
-def replay(paths: Paths, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
-    """Make a later snapshot from one and the changes after it; return its archive.
+def replay(
+    paths: Paths, archive: Path, changes: Path, arguments: Sequence[str]
+) -> tuple[Path, bool]:
+    """Make a later snapshot from one and the changes after it; see `Workload.replay_changes`.
 
     Raises:
         NeedsOperator: the changes do not reach that far, something is damaged, or there is no room.
@@ -149,7 +153,11 @@ def replay(paths: Paths, archive: Path, changes: Path, arguments: Sequence[str])
     # Changes may be far larger than their segments, and than the snapshot.
     room_bytes = max(0, shutil.disk_usage(changes).free - room.MEMBER_BYTES)
     try:
-        host.run_program(["prlimit", f"--fsize={room_bytes}", *command], timeout_s=REPLAY_S)
+        said = host.run_program(
+            ["prlimit", f"--fsize={room_bytes}", *command],
+            timeout_s=REPLAY_S,
+            includes_stderr=True,
+        )
     except host.ProgramFailed as error:
         if os.strerror(errno.EFBIG) in str(error):
             raise NeedsOperator(
@@ -158,10 +166,10 @@ def replay(paths: Paths, archive: Path, changes: Path, arguments: Sequence[str])
             ) from error
         raise NeedsOperator(str(error).partition("Error: ")[2] or str(error)) from error
     if content.v2_keys is None:
-        return later
+        return later, UNCHECKED in said
     room.demand_room(changes, later.stat().st_size + content.v2_keys.stat().st_size)
     joined = changes.parent / "later.tar"
     with tarfile.open(joined, "w") as target:
         target.add(later, arcname=snapshots.DATABASE)
         target.add(content.v2_keys, arcname=snapshots.V2_KEYS)
-    return joined
+    return joined, UNCHECKED in said

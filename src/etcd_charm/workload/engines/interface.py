@@ -595,8 +595,13 @@ class Workload(OptionsHere, Protocol):
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         """Take no more changes here; those that are not in the bucket yet may still get there."""
 
-    def replay_changes(self, archive: Path, changes: Path, arguments: Sequence[str]) -> Path:
-        """Make a later snapshot from one and the changes after it, next to the changes."""
+    def replay_changes(
+        self, archive: Path, changes: Path, arguments: Sequence[str]
+    ) -> tuple[Path, bool]:
+        """Make a later snapshot from one and the changes after it, next to the changes.
+
+        Return it, and whether the engine warned that it could not compare their histories.
+        """
 
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         """Return when a snapshot is due next after a time, and since this unit has the calendar."""
