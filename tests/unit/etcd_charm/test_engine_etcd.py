@@ -174,6 +174,30 @@ def test_a_member_that_a_restore_or_a_loss_leaves_alone_takes_no_refused_etcd(re
     assert releases.attach("3.7.4") == "3.7.4"
 
 
+@pytest.mark.parametrize("version", ["3.6.17", "3.7.4"])
+def test_what_3_4_restored_goes_through_a_release_that_drops_former_members(
+    releases, paths, tmp_path, version
+):
+    releases.members, releases.cluster = frozenset({1}), "3.4.0"
+    releases.attach("3.4.23")
+    MemoryFile(paths.memory).change(home=str(tmp_path))
+    made = tmp_path / "new"
+    releases.engine.restore(RestoreOrder(Path("db"), "etcd0", "https://a:2380", "t", made))
+    assert releases.attach(version) == version, "the snapshot was only verified"
+    made.rename(tmp_path / "data")
+    for installed, releases.cluster in (
+        ("3.4.23", "3.4.0"),
+        ("3.5.26", "3.4.0"),  # it has not started yet
+        ("3.5.9", "3.5.0"),
+        ("3.5.25", "3.5.0"),
+    ):
+        releases.attach(installed)
+        with pytest.raises(NeedsOperator, match=r"with 3\.5\.26 or a later 3\.5"):
+            releases.attach(version)
+    releases.attach("3.5.26")
+    assert releases.attach(version) == version
+
+
 def test_a_refused_etcd_follows_once_the_cluster_has_the_version_before_it(releases):
     releases.attach("3.6.2")
     with pytest.raises(NeedsOperator):

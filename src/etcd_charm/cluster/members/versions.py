@@ -6,11 +6,16 @@ program (`workload.engines.etcd`). Any other unit does, and is kept from startin
 """
 
 import contextlib
+import re
 from dataclasses import replace
+from typing import Final
 
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.rollout import is_alone
 from etcd_charm.cluster.steps import Plan, StartJoiner, StartMember
+
+REPAIRING_RELEASE: Final = (3, 5, 26)
+"""The first that deletes former members from the database when it starts."""
 
 
 def parse_version(text: str) -> tuple[int, int]:
@@ -29,6 +34,22 @@ def find_misfit(cluster: str, version: str, application: str) -> str:
     return (
         f"the cluster has version {major}.{minor} and cannot go to etcd {version}, only to "
         f"{major}.{minor} or {major}.{minor + 1}: run juju attach-resource {application} etcd=./etcd"
+    )
+
+
+def find_missed_repair(cluster: str, installed: str, version: str, application: str) -> str:
+    """Return why an etcd cannot yet take data that 3.4 restored; empty if it can.
+
+    That restore leaves the snapshot's members in the database, and from 3.6 on etcd counts them.
+    """
+    release = tuple(map(int, re.findall(r"\d+", installed)[:3]))
+    is_repaired = release >= REPAIRING_RELEASE and parse_version(cluster) >= (3, 5)
+    if is_repaired or not parse_version(installed) < (3, 6) <= parse_version(version):
+        return ""
+    return (
+        f"etcd {version} would count the members of the snapshot that 3.4 restored: first run "
+        f"juju attach-resource {application} etcd=./etcd with "
+        f"{'.'.join(map(str, REPAIRING_RELEASE))} or a later 3.5"
     )
 
 

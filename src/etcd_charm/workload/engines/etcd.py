@@ -21,7 +21,7 @@ from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
-from etcd_charm.cluster.members.versions import find_misfit, parse_version
+from etcd_charm.cluster.members.versions import find_misfit, find_missed_repair, parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.damage import demand_whole
@@ -46,6 +46,8 @@ KEPT_VERSIONS: Final = 2
 CLUSTER_VERSION_FILE: Final = "cluster-version"
 REFUSED_FILE: Final = "refused"
 """The version that was refused beside other units, until one that fits is attached."""
+OLD_RESTORE_FILE: Final = "member/restored-by-3.4"
+"""In the data directory: it goes where the data goes."""
 RESTORE_TIMEOUT_S: Final = 1800.0
 VERSION_TIMEOUT_S: Final = 5.0
 _MACHINES: Final = {"x86_64": 62, "aarch64": 183, "ppc64le": 21, "s390x": 22, "riscv64": 243}
@@ -105,6 +107,7 @@ class EtcdEngine(Engine):
         cluster = self._keep_cluster_version(version)
         if cluster and self.mark.is_file() and self._current.resolve() != target.resolve():
             self._demand_step(cluster, version, supplies)
+            self._demand_repair(cluster, version, supplies.application)
         self._switch(target)
         (self._paths.etcd_versions / REFUSED_FILE).unlink(missing_ok=True)
         return version
@@ -149,6 +152,18 @@ class EtcdEngine(Engine):
         is_refused = host.has_content(refused, version)
         if is_refused or wanted < parse_version(cluster) or not self._is_alone():
             raise NeedsOperator(misfit)
+
+    def _demand_repair(self, cluster: str, version: str, application: str) -> None:
+        """Refuse an etcd that would bring back the members of a snapshot that was restored here.
+
+        Raises:
+            NeedsOperator: names the release to go through.
+        """
+        home = Path(MemoryFile(self._paths.memory).load().home)
+        if (home / "data" / OLD_RESTORE_FILE).is_file():
+            installed = json.loads(self.mark.read_text())["version"]
+            if problem := find_missed_repair(cluster, installed, version, application):
+                raise NeedsOperator(problem)
 
     def _is_alone(self) -> bool:
         """Whether this member answers, and lists no other."""
@@ -320,6 +335,8 @@ class EtcdEngine(Engine):
             timeout_s=RESTORE_TIMEOUT_S,
             environment=environment,
         )
+        if self._read_version() < (3, 5):
+            host.write_file(order.target / OLD_RESTORE_FILE, "", mode=0o600)
 
     def read_position(self, data: Path) -> LogPosition:
         if not etcd_log.list_segments(data):
