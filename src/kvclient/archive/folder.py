@@ -240,6 +240,13 @@ class History:
         if revision > self.last_revision:
             raise ArchiveError(f"revision {revision}: {self.describe_end()}")
 
+    def find_moment(self, revision: int) -> Moment | None:
+        """When a revision was seen; nothing if it is not in the chain."""
+        span = next((one for one in self._chain if one.first <= revision <= one.last), None)
+        segment = self._read(span) if span else None
+        moments = segment.moments if segment else ()
+        return next((one for one in moments if one.revision >= revision), None)
+
     def find_revision(self, second: int) -> int:
         """The last revision that was made before a second began.
 

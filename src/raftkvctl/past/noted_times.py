@@ -16,6 +16,7 @@ from etcdwire.data_classes import frozen
 from etcdwire.errors import Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive import ArchiveError
+from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
 from raftkvctl.cluster.reaching import connect_member
 from raftkvctl.options import Options
@@ -182,6 +183,44 @@ class NotedTimes:
             "this server does not note when revisions were made: name a revision, or with "
             "--changes the folder that `archive` writes"
         )
+
+
+def find_archived(history: History, members: NotedTimes | MemberTimes, second: int) -> int:
+    """The last revision before a second, by the archiver's clock and by that of the members.
+
+    ``history`` may have shown either: that of the members without the archive, or before it had a
+    change. Even with one clock, the two may put a change into neighbouring seconds. It then counts for
+    the later one, so that no change stays that was shown with this time.
+
+    Raises:
+        ArchiveError: the archive does not know, or the clocks differ.
+    """
+    asked, noted = format_time(second), 0
+    with contextlib.suppress(ArchiveError):
+        noted = members.find_revision(second)
+    try:
+        archived = history.find_revision(second)
+    except ArchiveError:
+        if not noted:
+            raise
+        raise ArchiveError(
+            f"{asked}: the archive does not tell which revision that was. By the clock of the "
+            f"members it was {noted}: name that revision to go there"
+        ) from None
+
+    def list_shown(revision: int) -> set[int]:
+        moments = history.find_moment(revision), members.find_moment(revision)
+        return {one.second for one in moments if one and not one.is_late}
+
+    revision = min(archived, noted or archived)
+    undone = list_shown(revision + 1) | list_shown(max(revision + 1, archived, noted))
+    is_early = any(one < second for one in undone) and undone != {second - 1, second}
+    if is_early or any(one >= second for one in list_shown(revision)):
+        raise ArchiveError(
+            f"{asked} was revision {archived} by the archiver's clock, and {noted or 'another one'} "
+            "by that of the members: name a revision"
+        )
+    return revision
 
 
 def _ask(client: Client) -> MemberTimes | None:

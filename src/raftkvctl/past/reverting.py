@@ -90,7 +90,7 @@ def _revert(options: Options, arguments: argparse.Namespace) -> int:
         revision, past = arguments.to_revision, None
         if wanted:
             with told_to_repeat():
-                revision, past = find_past(client, wanted, key, end)
+                revision, past = find_past(options, client, wanted, key, end)
         elif arguments.to_time:
             revision = NotedTimes(options, client).find_revision(read_time(arguments.to_time))
         revert = Revert(

@@ -20,6 +20,7 @@ from kvclient.archive.folder import History, list_spans
 from kvclient.archive.phases import read_part
 from kvclient.archive.recognition import has_other_keys
 from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
+from raftkvctl.options import Options
 from raftkvctl.past.archived import Continuation
 from raftkvctl.past.difference import TXN_BYTES_MAX
 from raftkvctl.past.live_history import (
@@ -31,6 +32,7 @@ from raftkvctl.past.live_history import (
     read_header,
     read_rows,
 )
+from raftkvctl.past.noted_times import NotedTimes, find_archived
 
 DAMAGED: Final = "move the damaged file away to use what comes after it"
 
@@ -119,7 +121,9 @@ class ArchivedPast:
         return changed | read_rows(self._client, same, self._now)
 
 
-def find_past(client: Client, wanted: Continuation, key: bytes, end: bytes) -> tuple[int, Past]:
+def find_past(
+    options: Options, client: Client, wanted: Continuation, key: bytes, end: bytes
+) -> tuple[int, Past]:
     """The revision that is meant, and what a range was then, from whoever still knows it.
 
     Raises:
@@ -133,7 +137,7 @@ def find_past(client: Client, wanted: Continuation, key: bytes, end: bytes) -> t
     if wanted.to_second or revision < compacted:
         demand_same(client, history, wanted.folder, header, compacted, (key, end))
     if wanted.to_second:
-        revision = history.find_revision(wanted.to_second)
+        revision = find_archived(history, NotedTimes(options, client), wanted.to_second)
     if revision >= compacted:
         return revision, LivePast(client, revision)
     if revision < history.revision:
