@@ -72,10 +72,8 @@ def _history(options: Options, arguments: argparse.Namespace) -> int:
         if history:
             demand_rest(history, compacted)
             demand_same(client, history, arguments.changes, header, compacted, (key, end))
-            older: Iterator[m.Event] = iter(())
-            if history.revision >= compacted:
-                older = _read(client, key, end, compacted, history.revision)
-            else:
+            older = _read(client, key, end, compacted, history.revision)
+            if history.revision < compacted:
                 compacted = 0
                 text = f"Archived changes begin at revision {history.revision + 1}."
                 print(text, file=sys.stderr, flush=True)
@@ -107,9 +105,11 @@ def _history(options: Options, arguments: argparse.Namespace) -> int:
 
 
 def _read(client: Client, key: bytes, end: bytes, compacted: int, last: int) -> Iterator[m.Event]:
-    """What the compaction left of each key, then every change after it."""
+    """What the compaction left of each key, then every change after it; both up to ``last``."""
     if compacted:
-        listed = list_keys(client, key, end, compacted)
+        listed = (
+            row for row in list_keys(client, key, end, compacted) if row.mod_revision <= last
+        )
         keys = [row.key for row in sorted(listed, key=lambda row: row.mod_revision)]
         for at in range(0, len(keys), TXN_OPERATIONS_MAX):
             part = keys[at : at + TXN_OPERATIONS_MAX]

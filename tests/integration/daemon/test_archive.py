@@ -376,6 +376,8 @@ def test_history_and_revert_reach_behind_a_compaction(
             f'{first + 2} PUT "app/colour" "green"',
             f'{first + 6} PUT "app/colour" "red"',
         ]
+        assert run(["history", "app/older", "--print-value-only", "--changes", str(changes)]) == 0
+        assert capsys.readouterr().out == "kept\n"
         back = ["revert", "app/", "--prefix", "--yes", "--changes", str(changes)]
         assert run([*back, "--to-time", format_time(second + 1)]) == 1
         said = capsys.readouterr()
