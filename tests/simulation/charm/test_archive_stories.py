@@ -119,7 +119,8 @@ class Story:
         self.store.places[name] = format_place(
             self.cluster, len(self.rows) + 1, len(self.rows) + 1, self.branch
         )
-        self.store.made[name] = format_time(self.second)
+        behind_s = 9 if self.second % 4 == 1 else 0  # the bucket's clock
+        self.store.made[name] = format_time(self.second - behind_s)
         self.snapshots[name], self.taken_in[name] = list(self.rows), self.history
 
     def restore(self) -> None:

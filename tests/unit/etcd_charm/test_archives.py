@@ -571,6 +571,18 @@ def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, 
     assert [archive.fetch_until(found, point, tmp_path) for point in points] == [0, 20]
 
 
+def test_a_bucket_whose_clock_is_behind_makes_no_snapshot_older(store, tmp_path):
+    """The archive lacks its last change, which may be the mistake."""
+    name = "app/etcd-snapshot-2026-01-02-12.00.20.tar.gz"
+    store.objects[name], store.places[name] = b"", format_place(1, 20, 20)
+    store.made[name] = format_time(NOON - 60)
+    del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
+    archive = ArchiveStore(store, "app")
+    points = (Point(NOON + second) for second in (15, 20, 21))
+    found = archive.list_restorable()[0]
+    assert [archive.fetch_until(found, point, tmp_path) for point in points] == [0, 0, 20]
+
+
 def set_aside(store: FakeStore) -> None:
     """As the charm of 47ef7f0 does when its cluster has lost changes."""
     for name in store.list_names("app/changes/1"):

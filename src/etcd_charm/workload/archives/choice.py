@@ -76,6 +76,11 @@ class Base:
         day, _, clock = name.removeprefix(SNAPSHOT_PREFIX).rpartition("-")
         return f"{day} {':'.join(clock.split('.')[:3])} UTC" if is_dated(name) else self.made_at
 
+    @property
+    def taken_by(self) -> str:
+        """The later of both times, for where no change bears one out: either clock may be behind."""
+        return max(self.made_at, self.named_at)
+
     def is_part_of(self, history: str, known: Collection[str]) -> bool:
         """Whether a history has all its changes."""
         shared = list_shared(history, known).get(self.history, 0)
@@ -84,7 +89,8 @@ class Base:
     def is_before(self, point: Point) -> bool:
         """Whether its revision and its time are not later than those of a point."""
         is_later = 0 < point.revision < self.last_revision
-        return not is_later and (not point.second or self.made_at <= format_time(point.second))
+        when = self.taken_by if point.revision else self.made_at
+        return not is_later and (not point.second or when <= format_time(point.second))
 
 
 @frozen
@@ -125,7 +131,7 @@ class Restorable:
         """
         own = parse_history(self.history)
         base = self.base
-        has_snapshot = self.history == base.history and base.made_at < format_time(second)
+        has_snapshot = self.history == base.history and base.taken_by < format_time(second)
         has_begun = has_snapshot or (own is not None and own.begun_s < second)
         return has_begun and (not self.ended_s or second <= self.ended_s)
 

@@ -76,7 +76,7 @@ def _is_state_at(base: Base, second: int, changes: Path) -> bool:
         NeedsOperator: the segment with that change is damaged.
     """
     span = next((one for one in list_spans(changes) if one.last > base.revision), None)
-    if span is None or base.made_at >= format_time(second):
+    if span is None or base.taken_by >= format_time(second):
         return False
     name = name_segment(*span)
     with _naming(name):
