@@ -25,7 +25,7 @@ from etcdwire.changes.rows import rows_of
 from etcdwire.changes.segments import SegmentBuilder, Span, name_segment
 from etcdwire.changes.times import TIMES_PATH, TimesRequest, TimesResponse, unpack_moments
 from etcdwire.hot import encode_key_value
-from kvclient import Client, KvClientError
+from kvclient import Client, ClientTLS, KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.collector import Collector
 from kvclient.archive.errors import DivergedError
@@ -34,6 +34,7 @@ from kvclient.archive.following import Following
 from kvclient.archive.times import format_time
 from kvclient.archive.verification import verify
 from raftkvctl.__main__ import run
+from raftkvctl.options import Options
 from raftkvctl.past.archived import Continuation
 from raftkvctl.past.live_history import (
     ALL_KEYS,
@@ -50,6 +51,8 @@ from tests.integration.daemon.test_snapshot_form import RESTORED_AS, etcdctl, st
 from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster, command_of
 from tests.kit.waiting import wait_for
+
+OPTIONS = Options((), ClientTLS(), 1, "simple", use_hex=False)
 
 
 class Writer(threading.Thread):
@@ -406,7 +409,7 @@ def test_a_revert_from_an_archive_beside_a_writer(tmp_path: Path) -> None:
         stop_archive(archiving)
         client.compact(last)
         wanted = Continuation(changes, revision, 0)
-        revert = Revert(client, *find_past(client, wanted, b"app/", b"app0"))
+        revert = Revert(client, *find_past(OPTIONS, client, wanted, b"app/", b"app0"))
         client.put("app/b", "3")
         revert.write(revert.find_changes(b"app/", b"app0"))
         assert dict(client.get_prefix("app/")) == {b"app/a": b"1", b"app/b": b"1"}
@@ -456,7 +459,7 @@ def test_a_revert_between_random_writes_is_exact(seed: int, tmp_path: Path) -> N
                 client.compact(compacted)
             target = chance.choice(list(states))
             write(2)
-            past = find_past(client, Continuation(changes, target, 0), *span)
+            past = find_past(OPTIONS, client, Continuation(changes, target, 0), *span)
             write(3)
             revert = Revert(client, *past)
             found = revert.find_changes(*span)
