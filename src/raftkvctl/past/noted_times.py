@@ -118,8 +118,14 @@ def _list_disputing(members: Sequence[MemberTimes], revision: int, second: int) 
 
     Around a member's absence the times of two clocks meet, and may overlap.
     """
-    moments = (moment for member in members for moment in member.moments)
+    moments = [moment for member in members for moment in member.moments]
     near = {one.revision for one in moments if abs(one.second - second) <= 2 * SKEW_S}
+    for end in {
+        one.revision for one in moments if one.is_late
+    }:  # it may be within another's second
+        found = (member.find_moment(end) for member in members)
+        if any(one and abs(one.second - second) <= 2 * SKEW_S for one in found):
+            near.add(end)
     for one in (*near, revision, revision + 1):
         for member in members:
             if (shown := member.find_moment(one)) and not shown.is_late:

@@ -319,6 +319,18 @@ def test_a_revert_agrees_with_all_times_shown_around_an_absence(ahead_s: int, st
     assert refused <= 2 * abs(ahead_s)
 
 
+def test_a_time_shown_for_the_end_of_an_absence_keeps_no_change_of_that_time() -> None:
+    """The other clock was a minute ahead, and has revisions 2 and 3 in one second."""
+    own = [Moment(NOON - 9, 1, is_late=True), Moment(NOON, 2, is_late=True), Moment(NOON + 1, 3)]
+    theirs = [Moment(NOON + 50, 1, is_late=True), Moment(NOON + 60, 3)]
+    members = [
+        MemberTimes("m1", 1, [*own, Moment(NOON + 30, 4), Moment(NOON + 99, 4)]),
+        MemberTimes("m2", 2, [*theirs, Moment(NOON + 99, 4, is_late=True)]),
+    ]
+    with pytest.raises(ArchiveError, match="the clocks of m1 and m2 differ"):
+        find_agreed(members, NOON + 60)
+
+
 def test_a_clock_before_1970_notes_its_beginning() -> None:
     assert unpack_moments(pack_moment(Moment(-60, 7)))[0][:2] == (0, 7)
 
