@@ -161,7 +161,7 @@ class Course:
 
         Args:
             standing: what is here.
-            header: of a linearizable read of the primary.
+            header: of a linearizable read of the primary, or of the copy that was just made.
             has_compacted: whether the primary has compacted a revision.
             endpoints: where it is reached. Each command says so: a member that ran a former version
                 when they changed has missed that, and ``find_loss`` asks for it once that one leads.

@@ -302,10 +302,9 @@ class Follower(threading.Thread):
             _LOG.info("copied the primary up to revision %d", revision)
             self._progress.is_doubted = False
             standing = ask_loop(self._host, self._look)
-            course = Course(
-                standing, self._source.read_header(), self._source.has_compacted, self._endpoints
-            )
-            self._take(course, backlog)
+            # The primary is not asked again: it may be lost by now, and what was read still counts.
+            copied = ResponseHeader(header.cluster_id, revision=revision)
+            self._take(Course(standing, copied, endpoints=self._endpoints), backlog)
 
     def _demand_going_on(self, backlog: Backlog) -> None:
         """After a long step of a copy.
