@@ -138,7 +138,9 @@ def _find_reader(options: Options, first: _Member) -> _Member:
         if not may_follow:
             raise
         return member
-    urls = (url for one in listed for url in one.client_urls)
+    urls = [url for one in listed for url in one.client_urls]
+    if member.url not in urls and not may_follow:  # as through a tunnel: those may be out of reach
+        urls += options.endpoints
     others = _ask_each(options, urls, first.cluster_id)
     return next((one for one in others if one.part.is_reader), member)
 

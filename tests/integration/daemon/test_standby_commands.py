@@ -13,7 +13,7 @@ from raftkvctl.cluster import standby as commands
 from raftkvctl.options import Options, connect
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import ROOT
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
 
@@ -75,6 +75,32 @@ def test_a_promotion_shares_its_time_with_no_other_endpoint(
         endpoints = ",".join(standby.endpoints + primary.endpoints)
         assert run(["--endpoints", endpoints, "standby", "promote"]) == 0
         assert shares_s[-1] == commands.PROMOTE_TIMEOUT_S
+
+
+def test_the_leader_is_found_where_its_advertised_url_leads_nowhere(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """As for who reaches the members through tunnels."""
+    nowhere = f"--advertise-client-urls=http://127.0.0.1:{free_ports(1)[0]}"
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby", 2, nowhere) as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        endpoints = standby.endpoints
+        with standby.client(endpoints[:1]) as first:
+            if read_part(first).is_reader:
+                endpoints.reverse()
+        command = ["--endpoints", ",".join(endpoints), "standby"]
+
+        def shows_lag() -> bool:
+            return not run([*command, "status"]) and "behind the" in capsys.readouterr().out
+
+        wait_for(shows_lag, 5, "the status is the leader's")
+        wait_for(lambda: not run([*command, "promote"]), 20, "it takes over")
 
 
 def test_a_cluster_that_has_retired_says_so_without_a_login(
