@@ -9,9 +9,11 @@ from typing import Any
 
 import pytest
 
+from etcdwire.errors import AUTH_OLD_REVISION
 from kvclient import Client, RequestError
 from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.servers import PATIENT_S, Cluster
+from tests.kit.strict_server import Line, StrictServer
 
 CALLS = 200
 
@@ -112,6 +114,34 @@ def test_auth_may_be_enabled_later(cluster: Cluster, kind: str) -> None:
             await client.auth_disable()
 
     asyncio.run(story())
+
+
+@both
+@pytest.mark.parametrize(
+    ("token", "refusals", "calls"),
+    [("", 1, 2), ("", 2, 2), ("given", 1, 1)],
+    ids=["once", "not twice", "not with a token, which stays old"],
+)
+def test_a_call_that_a_change_of_auth_overtook_is_repeated_without_a_password(
+    kind: str, token: str, refusals: int, calls: int
+) -> None:
+    def behave(line: Line, stream_id: int) -> None:
+        if len(server.calls) <= refusals:
+            line.fail(stream_id, AUTH_OLD_REVISION.code, AUTH_OLD_REVISION.message)
+        else:
+            line.answer(stream_id)
+
+    async def put() -> object:
+        async with CLIENTS[kind]([server.url], timeout_s=PATIENT_S, token=token) as client:
+            return await client.put("k", "v")
+
+    with StrictServer(behave) as server:
+        if calls > refusals:
+            assert asyncio.run(put()) == 7
+        else:
+            with pytest.raises(RequestError, match="auth store is old"):
+                asyncio.run(put())
+        assert len(server.calls) == calls
 
 
 def test_who_has_no_password_hears_why(cluster: Cluster, auth: None) -> None:
