@@ -68,6 +68,8 @@ class Following:
         self._threads: tuple[Follower, Lookout] | None = None
         self._term = 0
         """In which they were started: what they have read counts in no other."""
+        self._was_retired = False
+        """At the last tick. A standby may be promoted and retire before the next one."""
         self._switch: Switch | None = None
         """The last promotion that was asked for."""
         self._handing_over = (0, 0.0)
@@ -84,8 +86,14 @@ class Following:
         if self.is_beginning:
             self._host.machine.await_copy()
         is_wanted = self._is_wanted()
-        if not is_wanted or self._term != self._host.term:
+        is_retired = self._host.machine.standby.phase == Phase.RETIRED
+        if (
+            not is_wanted
+            or self._term != self._host.term
+            or (is_retired and not self._was_retired)
+        ):
             self.stop()
+        self._was_retired = is_retired
         if is_wanted and not self._threads:
             from raftkv.server.following.follower import Follower  # noqa: PLC0415 - for few members
             from raftkv.server.following.lookout import Lookout  # noqa: PLC0415

@@ -89,6 +89,27 @@ def test_a_primary_that_nobody_relieves_takes_writes_again() -> None:
     assert host.machine.standby.phase == Phase.PRIMARY
 
 
+def test_a_standby_that_is_promoted_and_retires_within_a_tick_begins_anew() -> None:
+    """Its threads would wait for the primary's next change, and make no copy until then."""
+    host = Host("--follow=http://127.0.0.1:1")
+    loop = cast(Any, host).loop = asyncio.new_event_loop()
+    loop.close()  # so the threads ask nobody
+    part = following(host, Clock())
+    host.machine.standby.phase = Phase.FOLLOWING
+    try:
+        part.tick()
+        before = part.progress
+        for op in (StandbyOp.PROMOTE, StandbyOp.RETIRE):
+            host.apply(encode_standby(StandbyCommand(op, is_forced=True)))
+        part.tick()
+        anew = part.progress
+        assert anew is not before
+        part.tick()
+        assert part.progress is anew
+    finally:
+        part.stop()
+
+
 def test_of_two_standbys_that_take_over_at_once_one_is_refused() -> None:
     """Their commands may share an entry, and with it the number of the handing over."""
     host = Host()
