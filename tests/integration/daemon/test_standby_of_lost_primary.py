@@ -358,6 +358,25 @@ def test_a_cluster_that_retires_does_not_go_back_to_its_former_primary(tmp_path:
         assert client.get("a") == b"new"
 
 
+@pytest.mark.parametrize("engine", [engine("etcd")])
+def test_a_cluster_that_retires_is_not_sent_back_to_its_etcd(engine: str, tmp_path: Path) -> None:
+    """Who ended the alarms there would have the old data copied over the new."""
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "old")
+        wait_equal(client, source)
+        assert standby_command(standby, "promote") == 0
+        client.put("a", "new")
+        assert standby_command(standby, "retire") == 0
+        wait_told(client, "retired for this one: what is here stays")
+        assert standby_command(standby, "promote", "--force") == 0
+        assert client.get("a") == b"new"
+
+
 def test_what_a_copy_replaces_can_be_restored(tmp_path: Path) -> None:
     """Each time the primary has lost its data, and has written more than before: no guard can tell."""
     with Cluster("raftkv", tmp_path) as primary, standby_of(primary, tmp_path / "s") as standby:

@@ -62,6 +62,10 @@ DATA_LOST: Final = (
     "the old data take writes again there: with `raftkvctl standby promote --force`, or for an etcd "
     "`etcdctl alarm disarm`"
 )
+BOTH_RETIRED: Final = (
+    "--follow names the cluster that retired for this one: what is here stays. Give it the URLs of the "
+    "cluster that takes writes. Only if there is none, let this one go on with `standby promote --force`"
+)
 FORMER_PRIMARY: Final = (
     "the cluster that --follow names on this member has retired: what is here stays. Give all members "
     "the URLs of the cluster that took over"
@@ -243,7 +247,8 @@ class Follower(threading.Thread):
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(
             status, self._host.cluster_id
         ):
-            raise NotAppliedError(DATA_LOST)
+            has_data = standing.state.phase == Phase.RETIRED
+            raise NotAppliedError(BOTH_RETIRED if has_data else DATA_LOST)
 
     @contextmanager
     def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Iterator[Backlog]:
