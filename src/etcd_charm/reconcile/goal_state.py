@@ -15,6 +15,7 @@ from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import UnitName
 
 DYING = "dying"
+MAINTENANCE = "maintenance"
 TRIES = 3
 PAUSE_S = 0.5
 """Juju names the units and then asks for each: one that ends in between fails the whole."""

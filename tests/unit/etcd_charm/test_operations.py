@@ -168,6 +168,30 @@ def test_no_member_pauses_while_another_is_about_to_stop(bench, life, wish, reas
     assert StopMember() not in b.engine.steps
 
 
+@pytest.mark.parametrize(("rival", "waits"), [("etcd/0", False), ("etcd/2", True)])
+def test_without_a_reservation_the_status_of_another_pause_stops_this_one(bench, rival, waits):
+    b = bench(unit_id=1, units=dict(THREE))
+    state = b.found()
+    for number in (0, 2):
+        b.engine.cluster.found(f"etcd{number}", f"https://10.0.1.{number}:2380")
+    b.goal_state.units[rival] = "maintenance"
+    with pytest.raises(testing.ActionFailed, match=f"{rival} is in maintenance") as refusal:
+        run_action(b, "pause", state)
+    assert StopMember() not in b.engine.steps
+    assert bool(b.engine.rests) == waits
+    assert testing.MaintenanceStatus("pausing") in b.context.unit_status_history
+    assert refusal.value.state.unit_status.name == "active"
+
+
+def test_a_pause_goes_on_once_its_rival_has_given_way(bench):
+    b, state = with_three(bench)
+    b.goal_state.units |= {"etcd/1": "maintenance", "etcd/3": "maintenance"}  # the last installs
+    b.engine.during_rest = lambda: b.goal_state.units.update(THREE)
+    run_action(b, "pause", state)
+    assert b.engine.rests == 1
+    assert b.engine.is_paused
+
+
 def test_of_two_units_that_pause_at_once_one_runs_again(bench):
     """Each found the other healthy when it began."""
     b, state = with_three(bench)

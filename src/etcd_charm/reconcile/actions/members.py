@@ -6,7 +6,15 @@ from collections.abc import Callable
 
 import ops
 
-from etcd_charm.cluster.facts import Claim, DataState, Facts, MemberView, Rebuild, name_member
+from etcd_charm.cluster.facts import (
+    Claim,
+    DataState,
+    Facts,
+    MemberView,
+    Rebuild,
+    name_member,
+    number_of,
+)
 from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
@@ -23,11 +31,14 @@ from etcd_charm.reconcile.actions.context import (
     read_text,
     say_parameter,
 )
+from etcd_charm.reconcile.goal_state import MAINTENANCE
 from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
 
 QUORUM_TRIES = 3
 """A member that is slow to answer once does not undo a pause."""
+RIVAL_TRIES = 15
+"""At least a second each: enough for the action of another unit to give way and end."""
 
 
 class MemberActions:
@@ -164,9 +175,33 @@ class MemberActions:
         self._demand_spare(facts)
         others = [url for url in list_urls(demand_view(facts)) if url != facts.serving_url]
         with self.context.workload.maintenance.reserve_pause(others):
+            self._announce_pause(facts)
             _, facts = self.context.observe()  # another pause may have ended since the first look
             self._demand_spare(facts)
             self._stop_for_pause(event, facts)
+
+    def _announce_pause(self, facts: Facts) -> None:
+        """Exclude other pauses through Juju: a cluster that takes no writes reserves nothing.
+
+        Unlike a databag, a status reaches other units while the hook runs, in goal-state. Each unit sets
+        its own before it reads the others', so at least one of two sees its rival. The higher number
+        gives way. The reservation is still needed, because a failed hook may hide a unit's status.
+        """
+        reconciler = self.context.reconciler
+        reconciler.wake("a pause that is cut short leaves its status behind")
+        reconciler.show("pausing")
+        voters = {voter.name for voter in demand_view(facts).voters} - {name_member(facts.unit)}
+        for _ in range(RIVAL_TRIES):
+            units = reconciler.read_juju().units
+            rivals = [u for u in units if units[u] == MAINTENANCE and name_member(u) in voters]
+            if not rivals:
+                return
+            if min(map(number_of, rivals)) < number_of(facts.unit):
+                break
+            self.context.workload.sleep(1.0)
+        raise ActionRefused(
+            f"{rivals[0]} is in maintenance, and may be pausing too: force=true pauses anyway"
+        )
 
     @staticmethod
     def _demand_spare(facts: Facts) -> None:
@@ -213,7 +248,7 @@ class MemberActions:
     def _find_lost_quorum(self, event: ops.ActionEvent) -> str:
         """Return why the cluster cannot spare the member that has just stopped.
 
-        Another one may have crashed meanwhile, or paused without a reservation. Whoever looks after the
+        Another one may have crashed meanwhile, or been paused by force. Whoever looks after the
         second member has stopped sees both gone, so at most one of them stays paused.
         """
         if event.params.get("force"):
