@@ -24,7 +24,7 @@ from functools import cache
 from pathlib import Path
 
 import yaml
-from pack_archive import write_bundle, write_charm
+from pack_archive import EXECUTABLES, write_bundle, write_charm
 from pack_sbom import NAME as SBOM
 from pack_sbom import make_sbom
 from pack_wheels import MACHINES, MINORS, Pin, WheelCache, read_lock, unpack_wheel
@@ -203,6 +203,8 @@ class Packer:
         self._say(f"charm etcd for {self._arch}")
         copy_files(ROOT, target, FILES)
         copy_tree(ROOT / "src", target / "src", ("charm.py",))
+        for name in EXECUTABLES:  # charmcraft packs this folder with the modes that it finds
+            (target / name).chmod(0o755)
         for package in CHARM_PACKAGES:
             copy_tree(ROOT / "src" / package, target / "src" / package)
         copy_tree(ROOT / "lib/charms/etcd", target / "lib/charms/etcd")

@@ -62,6 +62,8 @@ def test_the_same_sources_give_the_same_bytes(charm: Path, tmp_path: Path) -> No
     other = pack(tmp_path / "some/where/else")
     hashes = {hashlib.sha256(path.read_bytes()).hexdigest() for path in (charm, other)}
     assert len(hashes) == 1
+    dispatch = other.parent / "unpacked/dispatch"
+    assert dispatch.stat().st_mode & 0o111, "charmcraft packs this folder as it is"
 
 
 def test_the_charm_lists_what_it_carries(charm: Path) -> None:
