@@ -322,6 +322,29 @@ def test_a_survivor_that_was_started_without_a_quorum_is_rebuilt_from(juju, tmp_
 
 
 @pytest.mark.long
+def test_a_sole_member_that_3_4_restored_serves_on_beside_the_newest_etcd(juju, tmp_path):
+    newest = find_program("etcd", is_newest=True)
+    application = juju.status().apps["etcd"]
+    if not application.version.startswith("3.4."):
+        pytest.skip(f"the distribution's etcd is {application.version}")
+    (unit,) = application.units
+    former = juju.run(unit, "members").results["cluster-id"]
+    path = juju.run(unit, "snapshot").results["snapshot"]["path"]
+    juju.run(unit, "restore", {"path": path, "allow-revision-rollback": True})
+    wait_healthy(juju, 1)
+    assert juju.run(unit, "members").results["cluster-id"] != former
+    before = list_processes(juju)
+    juju.cli("attach-resource", "etcd", f"etcd={newest}")
+    juju.wait(
+        lambda status: "3.5.26" in status.apps["etcd"].units[unit].workload_status.message,
+        error=jubilant.any_error,
+        successes=1,
+    )
+    assert list_processes(juju) == before
+    assert Keys(juju, tmp_path).get("last") == "kept"
+
+
+@pytest.mark.long
 def test_without_a_resource_the_distribution_s_package_serves(juju):
     """Downloads packages, so it needs a mirror."""
     juju.deploy(ETCD, "packaged", config={"engine": "etcd"})
