@@ -51,7 +51,7 @@ def test_the_life_of_a_cluster(network, tmp_path):
 
         def follow() -> None:
             """Clients know the members by what these advertise."""
-            urls = list_advertised(juju, leader_of(juju.status()))
+            urls = list_advertised(juju, "etcd/1")  # Juju may have no leader for a while
             keys.endpoints = [url for url in urls if url.endswith(":2379")]
 
         follow()

@@ -600,6 +600,8 @@ def test_storage(folder):
             )
         )
         page.run("juju status", instead=("--watch 5s", ""))
+        for word in ("--attach-storage", "adopt-data"):
+            page.skip(word, "test_adoption does that with both engines")
         page.end()
 
 
