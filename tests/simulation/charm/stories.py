@@ -6,6 +6,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
+import ops
+
 from etcd_charm.reconcile.relations import bags
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.typist import (
@@ -167,6 +169,8 @@ def judge(model: WholeModel) -> None:
 @contextmanager
 def begin_story(seed: int, folder: Path, kind: type[Model], units: int = 0) -> Iterator[Model]:
     """Give a healthy cluster with a snapshot and a client; its clock and its chance are the seed's."""
+    # ops keeps the framework of every hook for ever: megabytes a story.
+    vars(ops.Framework)["on"]._cache.clear()
     model = kind(seed, folder)
     with model.patch():
         for _ in range(units or model.rng.choice([1, 3, 3])):
