@@ -256,6 +256,8 @@ class AsyncClient(
                     raise
                 continue
             except (LoginEndedError, RequestError) as error:
+                if cursor.can_go_on_in_fragments(error):
+                    continue
                 if not self._needs_login(error, login_metadata):
                     raise
                 resumption.failed(LoginEndedError(error.message, endpoint), loop.time())

@@ -58,6 +58,9 @@ class Cursor:
     It begins one revision early. Where a cluster was compacted exactly at the next one, etcd before
     3.4.34 and 3.5.16 would serve the watch without that revision's deletions; from the one before, it
     refuses.
+
+    It avoids fragments until an answer is too large. etcd measures a fragment anew for each event that
+    it adds: 60,000 deletions take it half a minute instead of 0.1 s.
     """
 
     def __init__(
@@ -78,7 +81,7 @@ class Cursor:
             as_bytes(range_end),
             prev_kv=prev_kv,
             progress_notify=progress_notify,
-            fragment=True,
+            fragment=prev_kv,  # then one revision may be as large as the whole store
         )
         self.next_revision = start_revision
         """The first that was not shown; 0 until it is known what "from now on" means."""
@@ -101,6 +104,13 @@ class Cursor:
             return False
         self._is_exact = keeps_deletions(version)
         return self._is_exact
+
+    def can_go_on_in_fragments(self, error: KvClientError) -> bool:
+        """Whether fragments help against what ended the stream. The next requests then ask for them."""
+        if self._wanted.fragment or not is_too_large(error):
+            return False
+        self._wanted.fragment = True
+        return True
 
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
         """One message of the stream; what there is to show of it.
@@ -139,6 +149,12 @@ class Cursor:
         if the server is one that ``orders_progress``.
         """
         self.next_revision = max(self.next_revision, revision + 1)
+
+
+def is_too_large(error: KvClientError) -> bool:
+    """Whether gRPC refused to carry an answer: etcd sends up to 2 GiB, a proxy may allow less."""
+    is_exhausted = isinstance(error, RequestError) and error.code == Code.RESOURCE_EXHAUSTED
+    return is_exhausted and "large" in error.message
 
 
 def keeps_deletions(version: str) -> bool:
@@ -242,6 +258,8 @@ class Watch:
                         raise
                     continue
                 except (LoginEndedError, RequestError) as error:
+                    if self.cursor.can_go_on_in_fragments(error):
+                        continue
                     if not client.needs_login(error, self._metadata):
                         raise
                     ended = LoginEndedError(error.message, error.endpoint)

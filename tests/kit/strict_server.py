@@ -12,8 +12,8 @@ from etcdwire.http import frames as f
 from etcdwire.http import grpc
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2 import ServerSession
-from etcdwire.http.http2_head import Head
-from etcdwire.protobuf import encode
+from etcdwire.http.http2_head import Delivery, Head
+from etcdwire.protobuf import decode, encode
 
 GATEWAY_TIMEOUT = encode_headers(((b":status", b"504"), (b"content-type", b"text/html")))
 
@@ -24,6 +24,7 @@ class Line:
     def __init__(self, server: StrictServer, number: int, taken: socket.socket) -> None:
         self.number = number
         """0 for the first."""
+        self.watches: dict[int, m.WatchRequest] = {}
         self._server = server
         self._socket = taken
         self._session = ServerSession(self, server.streams_max)
@@ -46,7 +47,16 @@ class Line:
         self._socket.sendall(b"".join(self._session.take_output()))
 
     def classify(self, head: Head) -> None:
-        """All calls are taken whole."""
+        """Calls are taken whole; of a watch, which has no end, its first piece."""
+        if head.path.endswith(b"/Watch"):
+            head.delivery = Delivery.STREAMED
+
+    def on_open(self, stream_id: int, head: Head) -> None:
+        """A watch begins."""
+
+    def on_data(self, stream_id: int, data: bytes) -> None:
+        self.watches[stream_id] = decode(m.WatchRequest, grpc.unframe_one(data))
+        self._server.behave(self, stream_id)
 
     def body_limit(self, head: Head) -> int:
         return 1 << 20
@@ -61,6 +71,11 @@ class Line:
     def answer(self, stream_id: int) -> None:
         """As etcd answers a put."""
         body = grpc.frame(encode(m.PutResponse(m.ResponseHeader(revision=7))))
+        self._session.send_whole(stream_id, grpc.RESPONSE_HEADERS, body, grpc.TRAILERS_OK)
+
+    def tell(self, stream_id: int, *answers: m.WatchResponse) -> None:
+        """As a member that serves a watch for a while."""
+        body = b"".join(grpc.frame(encode(answer)) for answer in answers)
         self._session.send_whole(stream_id, grpc.RESPONSE_HEADERS, body, grpc.TRAILERS_OK)
 
     def fail_as_proxy(self, stream_id: int) -> None:

@@ -3,7 +3,7 @@
 The primary is raftkvd or etcd, which differ in how they stop writing. Between any two calls of a
 switch clients write, standbys follow, the other standby tries the same, or the member that leads the
 switch dies, or is replaced and goes on all the same. Any of them may pause while others go on. A member
-of the primary is cut off, and answers what needs no quorum.
+of the primary is cut off, and answers what needs no quorum. An old etcd withholds deletions.
 Whatever happens: what was acknowledged is in the cluster that takes writes, there is one in the end,
 and a standby that cannot be up to date any more says so. Planted bugs must be found.
 """
@@ -25,6 +25,7 @@ from typing import Any, TypeVar, cast
 import pytest
 
 from etcdwire import messages as m
+from etcdwire.changes.rows import key_of
 from etcdwire.errors import ApiError, Code
 from etcdwire.messages_auth import AuthRoleAddRequest, HeaderOnly
 from etcdwire.own_services.standby import SERVICE, StandbyStatusResponse, is_stop_mark
@@ -267,7 +268,7 @@ class PrimarySource(Source):
         return self
 
     def find_compacted(self, known: int) -> int:
-        return known
+        return max(known, cast(PrimaryClient, self.client).world.compacted)
 
     def save_snapshot(self, path: Path, is_over: Callable[[], bool]) -> None:
         """See ``World.read_users``."""
@@ -324,13 +325,16 @@ class Standby:
         made.source = PrimarySource(PrimaryClient(self.world, self))
         return made
 
-    def follow(self) -> None:
-        """Take over all that the primary has."""
+    def follow(self, withheld: bytes | None = None) -> None:
+        """Take over all that the primary has, but for the deletion of one key."""
         kv, theirs = self.cluster.machine.kv, self.world.primary.machine.kv
-        if self.phase == Phase.FOLLOWING:
+        if self.phase == Phase.FOLLOWING and self.progress.differences:
+            self.copy()
+        elif self.phase == Phase.FOLLOWING:
             header = m.ResponseHeader(self.world.primary.cluster_id, revision=theirs.revision)
             course = Course(Standing(self.cluster.machine.standby, kv.revision), header)
             rows = list(theirs.history(course.start_revision))
+            rows = [row for row in rows if not (row[0] & 1 and key_of(row[1]) == withheld)]
             for command in course.take(self.world.primary.cluster_id, rows):
                 assert isinstance(self.cluster.apply(command), tuple)
             self.progress.compared_at_s = 0.0
@@ -385,6 +389,8 @@ class World:
         self.is_etcd = self.chance.random() < 0.5
         self.primary = Cluster(1, self.chance)
         self.primary.is_old_etcd = self.is_etcd and seed % 2 == 0
+        self.compacted = 0
+        """What the primary says; it keeps its history, of which copies are made here."""
         self.had_rival = False
         self.answering: Iterator[Cluster] = iter(())
         """Who is at the primary's address for each of the next calls; the last one stays."""
@@ -451,6 +457,8 @@ class World:
             self.write()
             self.grant()
             standby = self.chance.choice(self.standbys)
+            if self.primary.is_old_etcd and self.chance.random() < 0.1:
+                self.withhold_deletion(standby)
             run = self.chance.choice([standby.follow, standby.look, standby.promote, self.wait])
             Task(self, run).resume()
             self.resume()
@@ -542,6 +550,18 @@ class World:
             self.expected.pop(key, None)
         else:
             self.expected[key] = value
+
+    def withhold_deletion(self, standby: Standby) -> None:
+        """An old etcd compacts at the revision that comes next for this standby's watch."""
+        if not self.takes_writes(self.primary):
+            return
+        key = b"gone%d" % self.count
+        self.primary.must("Put", m.PutRequest(key), m.PutResponse)
+        deletion = m.RequestOp(request_delete_range=m.DeleteRangeRequest(key))
+        put = m.RequestOp(request_put=m.PutRequest(b"kept"))
+        self.primary.must("Txn", m.TxnRequest(success=[deletion, put]), m.TxnResponse)
+        self.expected[b"kept"], self.compacted = b"", self.primary.machine.kv.revision
+        standby.follow(withheld=key)
 
     def grant(self) -> None:
         """A client wants a lease of any cluster, with an ID of its own; or it ends one."""
@@ -888,6 +908,11 @@ def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Switch, "_await_comparison", lambda _: None)
 
 
+def trust_any_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody counts the keys after an old etcd's compaction."""
+    monkeypatch.setattr(lookout, "keeps_deletions", lambda _: True)
+
+
 def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:
     """An answer of this kind counts, whoever gave it."""
     ask_current = Source._ask_current
@@ -932,6 +957,7 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
         pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
         trust_any_snapshot,
+        trust_any_compaction,
         trust_a_retired_member_s_revision,
     ],
 )

@@ -35,9 +35,36 @@ HASH_TIMEOUT_S: Final = 1800.0
 READ_BYTES_MAX: Final = 32 << 20
 """A larger etcd is not read: for each page it counts all keys that follow."""
 PAGE_KEYS: Final = 1000
+COUNT_KEYS: Final = 10_000
+"""Counted in one turn of the loop: some milliseconds."""
 _ALL: Final = b"\0"
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
 _LOG: Final = logging.getLogger("raftkv.following")
+
+
+def count_keys_here(host: LoopHost, revision: int) -> int:
+    """How many the standby has at a revision, one slice in each turn of the loop.
+
+    Raises:
+        NotAppliedError: it has that revision no more.
+    """
+
+    def count_slice(first: bytes) -> tuple[int, bytes | None] | None:
+        kv = host.machine.kv
+        try:
+            kv.check_revision(revision)
+        except ApiError:
+            return None
+        return kv.count_from(first, _ALL, revision, COUNT_KEYS)
+
+    total = 0
+    key: bytes | None = _ALL
+    while key is not None:
+        found = ask_loop(host, partial(count_slice, key))
+        if found is None:
+            raise NotAppliedError("the rows here have changed")
+        total, key = total + found[0], found[1]
+    return total
 
 
 class Comparison(threading.Thread):

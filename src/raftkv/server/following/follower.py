@@ -111,8 +111,6 @@ class Follower(threading.Thread):
         self._has_named_disk = False
         """Whether it was said that the disk is full, and nothing has been taken with room since."""
         progress.is_doubted = progress.are_users_doubted = True
-        self._differences: dict[int, str] = {}
-        """What a comparison has found, by the number of the copy."""
 
     def stop(self) -> None:
         """Let it end soon; from any thread."""
@@ -192,8 +190,8 @@ class Follower(threading.Thread):
             NewCopyNeeded: the primary has another history, or has compacted what comes next.
         """
         source, number = self._source, standing.state.number
-        if number in self._differences:
-            raise NewCopyNeeded(self._differences[number])
+        if difference := self._progress.differences.get(number):
+            raise NewCopyNeeded(difference)
         course = Course(standing, header, source.has_compacted, self._endpoints)
         self._note_endpoints(standing.state)
         done = partial(self._end_doubt, number)
@@ -209,7 +207,7 @@ class Follower(threading.Thread):
     def _end_doubt(self, number: int, difference: str) -> None:
         """On the thread that has compared."""
         if difference:  # the doubt ends with the copy
-            self._differences = {number: difference}
+            self._progress.differences = {number: difference}
             self._note(difference)
             self._break()
         else:

@@ -16,6 +16,7 @@ from etcdwire.messages import KeyValue, ResponseHeader
 from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError, Unavailable
 from kvclient.archive.sparing import Due, is_lagging
+from kvclient.watches import keeps_deletions
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.lease.lessor import UNKNOWN_TTL_S
@@ -28,6 +29,7 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.calls import announce
+from raftkv.server.following.comparison import count_keys_here
 from raftkv.server.following.course import split_leases
 from raftkv.server.following.download import Download
 from raftkv.server.following.proposals import (
@@ -66,6 +68,9 @@ DAMAGED: Final = (
 FOREIGN: Final = (
     "at an address of --follow another cluster answers than the one that was copied, or one that has "
     "lost revisions"
+)
+MISSED: Final = (
+    "the primary has other keys at revision {}: its compaction may have hidden deletions"
 )
 _LOG: Final = logging.getLogger("raftkv.following")
 
@@ -196,7 +201,7 @@ class Lookout(threading.Thread):
         header = self._ask_primary(here)
         command = StandbyCommand(StandbyOp.ROWS, here.number)
         compacted = source.find_compacted(here.compact_revision)
-        if compacted > here.compact_revision:
+        if compacted > here.compact_revision and self._may_compact(here, compacted):
             command.compact_revision = compacted
         is_due = is_whole or time.monotonic() >= self._rest_at_s
         listed = source.list_leases(header)
@@ -208,6 +213,27 @@ class Lookout(threading.Thread):
         if is_due:  # last: users need the role root and room, and nothing is to wait for them
             self._bring_users(here, is_whole=is_whole)
             self._rest_at_s = time.monotonic() + REST_EVERY_S
+
+    def _may_compact(self, here: _Here, revision: int) -> bool:
+        """Whether a compaction of the primary is known to have cost this standby no deletion.
+
+        An older etcd serves a watch that lags, and is just at that revision, without its deletions. Then
+        more keys are here than there. Until the compaction is here, each leader and promotion asks.
+
+        Raises:
+            NotAppliedError: it has; a new copy follows.
+        """
+        source = self.source
+        if not self._is_etcd or keeps_deletions(source.client.status().version):
+            return True
+        theirs = source.count_keys(revision) if revision <= here.revision else None
+        if theirs is None:
+            return False
+        if theirs != count_keys_here(self._host, revision):
+            self._progress.differences = {here.number: MISSED.format(revision)}
+            self._progress.end_changes()
+            raise NotAppliedError(MISSED.format(revision))
+        return True
 
     def _bring_users(self, here: _Here, *, is_whole: bool) -> None:
         progress = self._progress

@@ -29,7 +29,7 @@ from kvclient.archive.phases import read_status
 from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
 from kvclient.methods.lease_times import read_lease_times
-from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor
+from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor, is_too_large
 from raftkv.replica.state.standby import TOOK_OVER
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.course import NewCopyNeeded
@@ -256,7 +256,7 @@ class Source:
         """(cluster, rows of whole revisions) over one connection; see ``watch``.
 
         Raises:
-            NewCopyNeeded: the first revision is gone.
+            NewCopyNeeded: the first revision is gone, or an answer would have gigabytes.
         """
         try:
             if read_status(self.client) is not None:
@@ -265,6 +265,8 @@ class Source:
                 return
             yield from self.watch(start_revision, is_over)
         except RequestError as error:
+            if is_too_large(error):
+                raise NewCopyNeeded("what comes next is too large for a watch") from None
             if "compacted" not in error.message:
                 raise
             raise NewCopyNeeded("the primary has compacted what comes next") from None
@@ -301,6 +303,16 @@ class Source:
                 raise
             return True
         return False
+
+    def count_keys(self, revision: int) -> int | None:
+        """How many there are at a revision; None if that is compacted."""
+        request = m.RangeRequest(*ALL_KEYS, revision=revision, count_only=True)
+        try:
+            return self.client.range(request).count
+        except RequestError as error:
+            if "compacted" not in error.message:
+                raise
+            return None
 
     def find_compacted(self, known: int) -> int:
         """The revision of the last compaction; cheap while it is the known one."""

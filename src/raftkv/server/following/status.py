@@ -41,6 +41,8 @@ class Progress:
         """Whether the primary may have been replaced since all rows were compared, or copied."""
         self.are_users_doubted = False
         """The same for users: a primary that was restored counts their changes again."""
+        self.differences: dict[int, str] = {}
+        """What a comparison has found, by the number of the copy: a new one is needed."""
         self.is_comparison_futile = False
         """Whether attempts to end that doubt come to nothing, so that no promotion waits for them."""
         self.turn = threading.Lock()

@@ -1,0 +1,80 @@
+"""An etcd that compacts just where a slow watch stands: older ones then withhold that revision's deletions."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from etcdwire import messages as m
+from raftkv.server.following.comparison import COUNT_KEYS
+from tests.integration.daemon.test_standby import (
+    copies_of,
+    standby_command,
+    standby_of,
+    wait_equal,
+)
+from tests.kit.engines import engine
+from tests.kit.servers import Cluster
+from tests.kit.waiting import wait_for
+
+pytestmark = pytest.mark.parametrize("engine", [engine("etcd")])
+DELETION = m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"a"))
+
+
+def put(key: bytes) -> m.RequestOp:
+    return m.RequestOp(request_put=m.PutRequest(key, b"1"))
+
+
+@contextmanager
+def lagging(standby: Cluster, primary: Cluster) -> Iterator[None]:
+    """The standby's watch goes on with the next revision, which etcd will read from its store."""
+    process = standby.members[0].process
+    assert process is not None
+    process.send_signal(signal.SIGSTOP)
+    try:
+        with primary.client() as source:
+            for _ in range(2000):
+                source.put("filler", b"x" * 50_000)
+                if primary.members[0].read_metric("etcd_debugging_mvcc_slow_watcher_total"):
+                    break
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
+
+
+def test_a_deletion_beside_a_put_does_not_outlast_a_promotion(engine: str, tmp_path: Path) -> None:
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        with lagging(standby, primary):
+            source.txn(m.TxnRequest(success=[DELETION, put(b"b")]))
+            source.compact(source.status().revision, physical=True)
+        wait_for(lambda: not standby_command(standby, "promote"), 60, "it takes over")
+        assert (client.get("a"), client.get("b")) == (None, b"1")
+
+
+def test_other_compactions_cost_no_copy(engine: str, tmp_path: Path) -> None:
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        for first in range(0, COUNT_KEYS + 1, 125):
+            source.txn(m.TxnRequest(success=[put(b"%d" % (first + i)) for i in range(125)]))
+        source.txn(m.TxnRequest(success=[DELETION, put(b"\0")]))
+        revision = source.put("later", "1") - 1
+        wait_equal(client, source)
+        source.compact(revision, physical=True)
+        wait_equal(client, source)
+        assert copies_of(standby) == 1
