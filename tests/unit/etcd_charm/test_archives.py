@@ -26,7 +26,7 @@ from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
 from etcd_charm.workload.archives.choice import Point, Present
 from etcd_charm.workload.archives.service import replay
-from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, ArchiveStore
+from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, UPLOAD_S, ArchiveStore
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
 from etcd_charm.workload.backups.snapshots import pack_snapshot
@@ -648,10 +648,11 @@ def test_an_archive_that_an_earlier_charm_has_set_aside_keeps_its_snapshots(stor
 def test_an_archive_that_was_set_aside_is_kept_in_a_copied_bucket(store):
     archive = ArchiveStore(store, "app")
     set_aside(store)
-    store.made = dict.fromkeys(store.objects, format_time(NOON + 86_400))
     objects = set(store.objects)
-    archive.drop_outdated("1", 3)
-    assert set(store.objects) == objects
+    for later_s in (1, UPLOAD_S, UPLOAD_S + 1):
+        store.made = dict.fromkeys(store.objects, format_time(NOON + 60 + later_s))
+        archive.drop_outdated("1", 3)
+        assert set(store.objects) == objects
     found = archive.choose(Point(NOON + 25))
     assert (found.base.revision, found.last_revision) == (20, 30)
 

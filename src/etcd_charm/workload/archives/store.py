@@ -121,6 +121,14 @@ def _read_base(entry: SnapshotEntry, place: str, known: Iterable[str]) -> Base |
     return base
 
 
+def _may_need(base: Base, history: str, folders: Folders) -> bool:
+    """Whether a history continues a snapshot, or does if that is a copy made within `UPLOAD_S`."""
+    own = parse_history(history)
+    if own and own.aside_s and own.cluster == base.history:
+        return base.named_at <= format_time(own.aside_s)
+    return base.is_part_of(history, folders)
+
+
 def _place_renamed(bases: Iterable[Base]) -> list[Base]:
     """Return snapshots in their order; one that was renamed goes where its revision belongs."""
     found: list[Base] = []
@@ -462,7 +470,7 @@ class ArchiveStore:
         bases, folders = self._list_bases(kept)
         outdated: list[str] = []
         for history, segments in folders.items():
-            needed = (base.revision for base in bases if base.is_part_of(history, folders))
+            needed = (base.revision for base in bases if _may_need(base, history, folders))
             first = min(needed, default=0 if history == present else math.inf)
             outdated += (name for span, name in segments.items() if span.last < first)
         self._objects.remove(outdated)
