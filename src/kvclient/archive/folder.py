@@ -35,6 +35,7 @@ from kvclient.archive.times import format_time
 
 _PARTIAL: Final = ".part"
 _REMEDY: Final = "name that one to go there, or begin with a snapshot from behind the gap"
+_TOO_EARLY: Final = "take an older snapshot, or name a revision"
 _FOREIGN: Final = (
     "has another revision {} than what comes before it: a cluster was restored or rebuilt, and one "
     "archive has its history from before and after"
@@ -247,8 +248,8 @@ class History:
         moments = segment.moments if segment else ()
         return next((one for one in moments if one.revision >= revision), None)
 
-    def find_revision(self, second: int) -> int:
-        """The last revision that was made before a second began.
+    def find_revision(self, second: int, remedy: str = _TOO_EARLY) -> int:
+        """The last revision that was made before a second began; ``remedy`` is for one too early.
 
         Raises:
             ArchiveError: the archive does not know, or does not reach that far.
@@ -274,7 +275,7 @@ class History:
         if after is None or revision < self.revision:
             raise ArchiveError(
                 f"{asked} is before revision {self.revision}, where this history begins, or the "
-                "archive does not know: take an older snapshot, or name a revision"
+                f"archive does not know: {remedy}"
             )
         if after.is_late:
             raise ArchiveError(
@@ -286,7 +287,7 @@ class History:
             if one.last == revision:  # only the next one says that it was still the last by then
                 earlier, later = self._read(one), self._read(two)
                 if earlier is None or later is None:
-                    return self.find_revision(second)
+                    return self.find_revision(second, remedy)
                 self._demand_continued(earlier, later)
         return revision
 

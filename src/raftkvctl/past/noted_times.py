@@ -120,9 +120,8 @@ def _list_disputing(members: Sequence[MemberTimes], revision: int, second: int) 
     """
     moments = [moment for member in members for moment in member.moments]
     near = {one.revision for one in moments if abs(one.second - second) <= 2 * SKEW_S}
-    for end in {
-        one.revision for one in moments if one.is_late
-    }:  # it may be within another's second
+    # An absence may end within another member's second.
+    for end in {one.revision for one in moments if one.is_late}:
         found = (member.find_moment(end) for member in members)
         if any(one and abs(one.second - second) <= 2 * SKEW_S for one in found):
             near.add(end)
@@ -205,7 +204,7 @@ def find_archived(history: History, members: NotedTimes | MemberTimes, second: i
     with contextlib.suppress(ArchiveError):
         noted = members.find_revision(second)
     try:
-        archived = history.find_revision(second)
+        archived = history.find_revision(second, remedy="name a revision")
     except ArchiveError:
         if not noted:
             raise

@@ -54,3 +54,10 @@ def test_the_end_of_an_archive_is_not_offered_for_a_later_time(tmp_path: Path) -
     member = MemberTimes("m", 1, [Moment(NOON + n, n, n == 1) for n in range(1, 60)])
     with pytest.raises(ArchiveError, match="of the members it was 49: name that revision"):
         find_archived(history, member, NOON + 50)
+
+
+def test_a_revert_to_before_the_archive_is_not_told_to_take_a_snapshot(tmp_path: Path) -> None:
+    history = archive(tmp_path, {2: NOON + 2, 3: NOON + 3})
+    member = MemberTimes("m", 1, [Moment(NOON + 9, 3, is_late=True)])
+    with pytest.raises(ArchiveError, match=r"before revision 1, .* not know: name a revision$"):
+        find_archived(history, member, NOON)
