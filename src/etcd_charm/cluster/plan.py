@@ -1,7 +1,7 @@
 """The plan of one hook: all decisions, in their order.
 
 1. A dying unit decides nothing here, unless a restore or a rebuild needs it: see `leaving`.
-2. A unit whose storage is detached or not mounted does nothing.
+2. A unit whose storage is detached or not mounted starts nothing.
 3. A restore or a rebuild replaces all other decisions.
 4. The engine: a unit starts the data that it has, joins a cluster that exists, or bootstraps one.
 5. Restarts, clean-up, users, and what the Juju leader records for the application.
@@ -78,9 +78,7 @@ def decide(facts: Facts) -> Plan:
     if facts.engine.data in UNUSABLE:
         return _decide_idle(facts, Plan(blocked=_describe_unusable(facts)), "has no storage")
     if facts.engine.is_paused and not facts.is_dying:
-        stop = (StopMember(),) if facts.engine.is_running else ()
-        plan = Plan(steps=stop, waiting=Waiting(PAUSED, WokenBy.OPERATOR))
-        return _decide_idle(facts, plan, "is paused")
+        return _decide_idle(facts, Plan(waiting=Waiting(PAUSED, WokenBy.OPERATOR)), "is paused")
     restoring = decide_restore(facts)
     if restoring is not None:
         return replace(restoring, app=restore.decide_outcome(facts), turn_done=facts.turn_done)
@@ -137,11 +135,14 @@ def _decide_engine(facts: Facts) -> Plan:
 def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
     """Keep no other member from serving while this one waits for the operator; give a turn back.
 
-    The others may have stopped for a restore or a rebuild, so a leader still ends these.
+    The others may have stopped for a restore or a rebuild, so a leader still ends these. A member may
+    run without its storage: it keeps its open files after `umount --lazy`.
     """
+    is_pausing = facts.engine.is_paused and facts.engine.is_running and not facts.is_dying
+    stop = (StopMember(),) if is_pausing or restore.is_stop_due(facts) else ()
     plan = replace(
         plan,
-        steps=(*restore.list_idle_steps(facts, why), *plan.steps),
+        steps=(*restore.list_idle_steps(facts, why), *stop),
         turn_done=decide_return(facts, RestartDecision()),
     )
     if facts.restore is None and facts.rebuild is None:

@@ -129,8 +129,7 @@ def type_line(model: WholeModel) -> None:
         one = rng.choice(model.staying)
         for lost in model.staying if happening < 0.54 else [one]:
             model.trace.append(f"--- {lost.name} starts without its storage")
-            model.agents[lost.name].machine.lacks_storage = True
-            model.stop(lost)
+            model.agents[lost.name].machine.lose_storage()
     else:
         name = rng.choice(sorted(DECLARED["actions"]) if rng.random() < 0.5 else OFTEN)
         agent = model.agents[rng.choice(model.staying).name]
@@ -147,7 +146,8 @@ def correct_all(model: WholeModel) -> None:
     for option in sorted({*model.options, *deployed}):
         model.configure(option, deployed.get(option))
     for agent in list(model.agents.values()):
-        agent.machine.is_full = agent.machine.lacks_storage = False
+        agent.machine.is_full = False
+        agent.machine.mount_storage()
         if agent.is_down:
             model.switch_on(agent)
         agent.due.append("update_status")

@@ -448,3 +448,31 @@ def test_revisions_do_not_go_back_when_no_member_can_tell_them(tmp_path: Path) -
             settle(model)
         assert len(model.clusters) == 3
         judge(model)
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_members_without_storage_do_not_outlive_a_restore(tmp_path: Path, goes_on: bool) -> None:
+    """They are a majority of the former cluster, and start before their units have had a hook."""
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        leader, *others = model.agents.values()
+        for agent in others:
+            agent.machine.lose_storage()
+            if goes_on:
+                agent.machine.start()
+        token, snapshot = model.read_claim(), str(next(tmp_path.glob("snapshot-*.db")))
+        assert not run_action(model, "restore", {"path": snapshot}, leader)
+        step_until(model, lambda: model.read_claim() != token)
+        for agent in others:
+            agent.machine.mount_storage()
+        model.write()
+        correct_all(model)
+        judge(model)
+
+
+def test_a_paused_member_does_not_start_when_its_storage_is_back(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=3) as model:
+        *_, agent = model.agents.values()
+        agent.machine.lose_storage()
+        assert not run_action(model, "pause", {}, agent)
+        agent.machine.mount_storage()
+        assert not agent.actor.is_running

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import json
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,6 +29,7 @@ from etcd_charm.cluster.steps import (
     KeepAccess,
     RestartMember,
     Step,
+    StopMember,
     SwapRestored,
 )
 from etcd_charm.workload.backups import snapshots
@@ -66,6 +68,8 @@ class WholeMachine(FakeEngine):
         self.is_full = False
         """Whether the disk takes no files."""
         self.lacks_storage = False
+        self.awaits_mount = False
+        """Whether systemd starts the member as soon as its storage is back."""
         """Whether the file system of the data is not mounted."""
         self.no_quorum_since_s = 0
         self.is_failing = False
@@ -148,6 +152,8 @@ class WholeMachine(FakeEngine):
     def execute(self, step: Step, view: ClusterView | None) -> None:
         self.steps.append(step)
         match step:
+            case StopMember():
+                self.awaits_mount = False
             case KeepAccess(access):
                 self.model.keep_users(self.actor, access)
             case RestartMember():
@@ -217,7 +223,19 @@ class WholeMachine(FakeEngine):
         cluster = self.model.reach(self.actor)
         return {url: frozenset(cluster.members) if cluster else None for url in urls}
 
+    def lose_storage(self) -> None:
+        self.lacks_storage = True
+        self.awaits_mount |= self.actor.is_running
+        self.model.stop(self.actor)
+
+    def mount_storage(self) -> None:
+        if self.awaits_mount:
+            with suppress(Retry):
+                self.start()
+        self.lacks_storage = self.awaits_mount = False
+
     def stop(self) -> None:
+        self.awaits_mount = False
         self.model.stop(self.actor)
 
     def start(self) -> None:

@@ -178,6 +178,20 @@ def test_a_member_that_continues_alone_may_read_large_data_for_long(
     assert MemoryFile(paths.memory).load().rebuild_state == ("rebuilt" if serves else "failed")
 
 
+@pytest.mark.parametrize(
+    ("state", "job", "stops"),
+    [("inactive", "", False), ("inactive", "41", True), ("deactivating", "", True)],
+)
+def test_a_stop_takes_back_a_start_that_is_still_to_come(monkeypatch, state, job, stops):
+    """A job waits for a mount; a member that has just crashed is about to be restarted."""
+    stopped: list[str] = []
+    shown = f"LoadState=loaded\nActiveState={state}\nJob={job}"
+    monkeypatch.setattr(host, "run_program", lambda *_, **__: shown)
+    monkeypatch.setattr(host, "stop_service", stopped.append)
+    executor.service.Service("raftkvd").stop()
+    assert bool(stopped) == stops
+
+
 def test_adopted_data_that_does_not_start_has_the_reason_of_the_engine(machine):
     machine.fill()
     machine.workload.adopt_data("token", None)

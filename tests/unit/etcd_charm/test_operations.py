@@ -97,6 +97,17 @@ def test_pause_stops_until_resume(bench):
     assert b.engine.is_running
 
 
+@pytest.mark.parametrize("data", [DataState.DETACHED, DataState.UNMOUNTED])
+def test_a_member_that_runs_without_its_storage_pauses_by_force_only(bench, data):
+    b, state = with_three(bench)
+    b.engine.data = data
+    with pytest.raises(testing.ActionFailed, match="could not start again"):
+        run_action(b, "pause", state)
+    assert b.engine.is_running
+    run_action(b, "pause", state, force=True)
+    assert not b.engine.is_running
+
+
 def follow_wakes(b, state):
     """Run a few hooks, each of which only a timer of the one before brings about."""
     for _ in range(5):

@@ -179,7 +179,8 @@ def test_the_others_stop_and_show_it():
     assert decide(known).steps == (StopMember(),)
     assert describe_step(known) == ""
     stopped = dataclasses.replace(known, engine=EngineFacts(data=DataState.OURS))
-    assert decide(stopped).steps == ()
+    assert decide(stopped).steps == (StopMember(),), "its machine would start it at boot"
+    assert decide(dataclasses.replace(stopped, restore_shown="r1 stopped")).steps == ()
     assert describe_step(stopped) == "r1 stopped"
     report = describe(stopped, decide(stopped))
     assert report.level is Level.MAINTENANCE

@@ -92,7 +92,7 @@ def decide_restore(facts: Facts) -> Plan | None:
         reason = "restoring: serving until all units have heard of it"
         return Plan(waiting=Waiting(reason, WokenBy.PEER))
     reason = f"restoring: stopped, {order.unit} restores"
-    steps = (StopMember(),) if facts.engine.is_running else ()
+    steps = (StopMember(),) if is_stop_due(facts) else ()
     is_urgent = facts.is_dying or order.unit not in facts.units_alive
     return Plan(
         steps=steps,
@@ -110,6 +110,20 @@ def decide_lost(facts: Facts) -> Plan:
     if facts.is_leader and facts.access != UNKNOWN:
         return Plan(app=AppWrites(access=UNKNOWN), waiting=waiting, turn_done=facts.turn_done)
     return Plan(steps=(EndLostRestore(),), waiting=waiting, turn_done=facts.turn_done)
+
+
+def is_stop_due(facts: Facts) -> bool:
+    """Whether this member is to be stopped now for another unit's restore.
+
+    So is one that does not run, before its unit says so. Its machine would start it at the next boot,
+    and several such members may be a majority of the cluster that was replaced.
+    """
+    order = facts.restore
+    if order is None or order.unit == facts.unit:
+        return False
+    if facts.engine.is_running:
+        return _must_stop(facts, order)
+    return facts.restore_shown != f"{order.restore_id} {STOPPED}"
 
 
 def _must_stop(facts: Facts, order: Restore) -> bool:

@@ -214,6 +214,10 @@ class MemberActions:
             raise ActionRefused(
                 f"{voters - 1} of {voters} members are no quorum: force=true pauses anyway"
             )
+        if facts.engine.is_running and facts.engine.data in UNUSABLE:
+            raise ActionRefused(
+                "this member could not start again without its storage: force=true pauses anyway"
+            )
         if reason := describe_next_stop(facts):
             raise ActionRefused(f"{reason}: force=true pauses anyway")
 
@@ -238,6 +242,8 @@ class MemberActions:
         asking whether the cluster can spare it then.
         """
         try:
+            if not was_running:  # no plan has stopped it, so its machine would start it at boot
+                self.context.workload.stop()
             self.context.workload.pause(paused=True)
         except OSError as error:
             if was_running:  # no hook starts it while the disk takes no files

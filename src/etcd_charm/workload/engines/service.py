@@ -138,10 +138,10 @@ class Service:
         return False
 
     def stop(self) -> None:
-        """Stop the engine and do not start it at boot."""
-        if self.is_known():
+        """Stop the engine and do not start it at boot, nor when a mount that it waits for comes."""
+        if is_known := self.is_known():
             host.disable_service(self.name)
-        if self.is_running():
+        if self.is_running() or (is_known and not self._has_ended()):
             host.stop_service(self.name)
 
     def is_known(self) -> bool:
