@@ -208,6 +208,13 @@ def test_a_leader_with_a_wrong_clock_makes_an_authority_that_all_members_trust(
     assert new.not_valid_after_utc >= former.not_valid_after_utc
 
 
+def test_a_leaver_says_that_its_member_still_trusts_a_dropped_authority(bench):
+    b, state, _ = rotate(bench, "client")
+    b.goal_state.units["etcd/0"] = "dying"
+    b.run(b.context.on.action("rotate-ca", params={"plane": "client", "drop-old": True}), state)
+    assert "until it is gone" in b.context.action_results["warning"]
+
+
 def test_the_former_authority_of_clients_is_dropped_by_an_action(bench):
     b, state, phases = rotate(bench, "client")
     action = b.context.on.action("rotate-ca", params={"plane": "client", "drop-old": True})

@@ -27,7 +27,8 @@ def leaver(bench, *others: str):
 
 
 @pytest.mark.parametrize(
-    "name", ["pause", "generate-client-certificates", "package-client-credentials"]
+    "name",
+    ["pause", "generate-client-certificates", "package-client-credentials", "rotate-certificates"],
 )
 def test_a_leaver_refuses_what_it_would_not_carry_out(bench, name):
     """Its member goes on serving, and no other unit reads of a certificate that it issues."""

@@ -44,6 +44,7 @@ NOT_RENEWED = (
     "certificate-extra-sans changes"
 )
 STILL_LET_IN = "this unit is leaving: its member lets them in until it is gone"
+STILL_TRUSTED = "this unit is leaving: its member trusts that authority until it is gone"
 README = """Client credentials of the etcd application {application}.
 
   export ETCDCTL_API=3
@@ -211,6 +212,8 @@ class CredentialActions:
         event.set_results({"output": limit_lines(lines), "expires-in-days": str(days)})
 
     def _renew(self, event: ops.ActionEvent) -> None:
+        if self.context.reconciler.read_juju().is_dying:
+            raise ActionRefused("this unit is leaving: it keeps its certificates until it is gone")
         self.context.workload.renew_certificates()
         self.context.carry_out()
         event.set_results({"output": self.context.reconciler.describe().message})
@@ -238,6 +241,8 @@ class CredentialActions:
             bag[bags.NONCE] = secrets.token_hex(4)
             self.context.carry_out()
             event.set_results({"output": f"the former {plane} authority is trusted no more"})
+            if juju.is_dying:
+                event.set_results({"warning": STILL_TRUSTED})
             return
         rotation = Rotation(secrets.token_hex(4), plane, PHASES[0])
         credentials.begin_rotation(self.context.charm.app, self.context.charm.model, bag, rotation)
