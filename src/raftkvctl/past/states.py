@@ -93,6 +93,16 @@ class ArchivedPast:
         for key in self._rows.keys() - self._changed:
             del self._rows[key]
 
+    def recall(self, revision: int, compacted: int) -> None:
+        """Read those of the unknown keys that the cluster's last compaction has left as they were."""
+        keys = sorted(self.unknown)
+        for at in range(0, len(keys), TXN_OPERATIONS_MAX):
+            rows = read_rows(self._client, keys[at : at + TXN_OPERATIONS_MAX], compacted)
+            for key, row in rows.items():
+                if row.mod_revision <= revision:
+                    self._rows[key] = row
+                    self.unknown.remove(key)
+
     def _take(self, event: m.Event, revision: int) -> None:
         row = event.kv or m.KeyValue()
         if row.mod_revision <= revision:
@@ -147,7 +157,9 @@ def find_past(
         )
     history.demand(revision)
     demand_rest(history, compacted)
-    return revision, ArchivedPast(client, history, revision, now, (key, end))
+    past = ArchivedPast(client, history, revision, now, (key, end))
+    past.recall(revision, compacted)
+    return revision, past
 
 
 def demand_rest(history: History, compacted: int) -> None:

@@ -381,10 +381,11 @@ def test_history_and_revert_reach_behind_a_compaction(
         ]
         assert run(["history", "app/older", "--print-value-only", "--changes", str(changes)]) == 0
         assert capsys.readouterr().out == "kept\n"
+        client.delete("app/older")
         back = ["revert", "app/", "--prefix", "--yes", "--changes", str(changes)]
         assert run([*back, "--to-time", format_time(second + 1)]) == 1
         said = capsys.readouterr()
-        assert f"To go back to revision {first + 1}: create 1, change 1, delete 1" in said.out
+        assert f"To go back to revision {first + 1}: create 2, change 1, delete 1" in said.out
         assert '"app/unknown" is left as it is' in said.err
         assert dict(client.get_prefix("app/")) == {
             b"app/colour": b"blue",
