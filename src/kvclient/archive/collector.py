@@ -177,6 +177,13 @@ class Collector:
             "snapshots from there on"
         )
 
+    def drop(self) -> str:
+        """Leave a gap in place of the segment, as it lacks deletions; what there is to say of it."""
+        builder, self._builder = self._builder, None
+        assert builder is not None, "only changes that were taken are checked"
+        self.next_revision = builder.first
+        return self.skip(builder.last)
+
     @property
     def wait_s(self) -> float | None:
         """When the segment is to be finished, by ``now_s``; nothing while it is empty."""

@@ -12,16 +12,18 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, change_of, lease_of, revision_of, rows_of
+from etcdwire.errors import COMPACTED
 from etcdwire.protobuf import decode
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
 from kvclient.archive.phases import read_grants, read_part
 from kvclient.archive.sparing import Due, is_lagging, spare_leader
+from kvclient.archive.tally import Tally
 from kvclient.client import Client
 from kvclient.connections.connection import Connection
 from kvclient.errors import KvClientError, RequestError, Unavailable
-from kvclient.watches import CompactedError, Cursor, Watch
+from kvclient.watches import CompactedError, Cursor, Watch, keeps_deletions
 
 ALL_KEYS: Final = b"\0"
 ANSWERS_MAX: Final = 64
@@ -80,6 +82,12 @@ class RowCursor(Cursor):
         self._is_new_stream = True
         return super().request()
 
+    def can_begin_there(self, error: CompactedError, version: str) -> bool:  # noqa: ARG002 - see ``Cursor``
+        """Never: whatever its version, a server may have that revision from an older etcd, as a standby
+        does, and so without its deletions.
+        """
+        return False
+
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
         """One message of the stream; an answer stands for ``taken``.
 
@@ -113,12 +121,16 @@ class RowCursor(Cursor):
 
         Raises:
             DivergedError: the cluster has another history.
+            CompactedError: the next one had only deletions, which were withheld (see ``tally``).
         """
         if rows and revision_of(rows[0]) < self.next_revision:
             self._compare(rows)
             rows = [row for row in rows if revision_of(row) >= self.next_revision]
         if not rows:
             return False
+        if revision_of(rows[0]) == self.next_revision + 1:
+            refusal = m.WatchResponse(canceled=True, compact_revision=self.next_revision)
+            raise CompactedError(COMPACTED.code, COMPACTED.message, refusal, self.endpoint)
         self.next_revision = revision_of(rows[-1]) + 1
         self.taken, self._newest = (rows, leases), rows
         return True
@@ -176,6 +188,7 @@ class Following:
         """When the cluster was asked for its revision."""
         self._due = Due()
         self._refusals = 0
+        self._tally: Tally | None = None
 
     def stop(self) -> None:
         """End ``run`` soon, from any thread."""
@@ -197,6 +210,7 @@ class Following:
                     self._follow()
                 except CompactedError as error:
                     self._finish()
+                    self._tally = None
                     self._report(self._collector.skip(error.compact_revision))
                 except Unavailable:
                     self._pause()
@@ -215,7 +229,7 @@ class Following:
     def _pause(self) -> None:
         self._is_over.wait(PAUSE_S)
         if self._measure_wait() <= 0:  # nobody knows whether the cluster comes back
-            self._finish()
+            self._finish(is_away=True)
 
     def _report_rest(self) -> None:
         """Name the changes that a cluster has refused because it has retired."""
@@ -263,6 +277,9 @@ class Following:
         """Take changes from one watch until it ends, or its member lags."""
         self._look()
         spare_leader(self._client, self._due.revision)
+        with contextlib.suppress(KvClientError):  # the watch hears of that
+            if self._tally is None and not keeps_deletions(self._client.status().version):
+                self._tally = Tally(self._client, self._collector.next_revision - 1)
         answers: queue.Queue[Answer] = queue.Queue(ANSWERS_MAX)
         watch = Watch(self._client, ALL_KEYS, ALL_KEYS)
         watch.cursor = cursor = RowCursor(self._collector)
@@ -296,6 +313,8 @@ class Following:
             raise answer
         (rows, leases), came_s, second = answer
         collector.take(rows, leases, came_s, second)
+        if self._tally is not None:
+            self._tally.add(rows)
         self._note_kept()
 
     def _note_kept(self) -> None:
@@ -303,8 +322,11 @@ class Following:
         if self._collector.wait_s is None and (second := self._collector.find_whole_second()):
             self._note(self._collector.next_revision - 1, second)
 
-    def _finish(self) -> None:
+    def _finish(self, *, is_away: bool = False) -> None:
         self._ask_for_leases()
+        may_check = not is_away and self._collector.wait_s is not None
+        if may_check and self._tally is not None and self._tally.has_missed():
+            self._report(self._collector.drop())
         segment = self._collector.cut()
         if segment is not None:
             self._keep(*segment)
