@@ -42,7 +42,7 @@ from raftkv.server.following import calls, etcd_stop, lookout, switch
 from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.part import HAND_OVER_S, Following
-from raftkv.server.following.proposals import NotAppliedError, Proposals
+from raftkv.server.following.proposals import NotAppliedError, Proposals, list_client_urls
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
 from raftkv.server.following.switch import Switch
@@ -369,8 +369,8 @@ class Standby:
         elif "could not finish" in result.message:
             assert self.phase != Phase.PRIMARY, result.message
         elif self.progress is progress and "not promoted" in result.message:
-            theirs, url = self.world.primary.machine.standby, self.cluster.client_url
-            assert (theirs.phase, theirs.other) != (Phase.RETIRED, url), result.message
+            theirs, ours = self.world.primary.machine.standby, self.cluster.machine.standby
+            assert (theirs.phase, theirs.number) != (Phase.RETIRED, ours.hand_over), result.message
             assert self.phase != Phase.PRIMARY, result.message
 
     def guard(self, run: Callable[[], None]) -> None:
@@ -397,7 +397,11 @@ class World:
         self.part = Following(cast(Any, self.primary), lambda: self.now_s)
         other = self.chance.choice([2, 3])  # founded with the default peer URL, both have one ID
         self.is_quiet = False
-        self.standbys = [Standby(self, 2, "a"), Standby(self, other, "b")]
+        self.standbys = [
+            Standby(self, 2, "a"),
+            Standby(self, other, "a" if seed % 3 == 2 else "b"),
+        ]
+        """Started with the same flags, both have one URL as well."""
         self.expected: dict[bytes, bytes] = {}
         """What all acknowledged writes make."""
         self.leases: dict[int, int] = {}
@@ -433,7 +437,9 @@ class World:
         primary, url = self.primary, successor.client_url
         command = StandbyCommand(StandbyOp.HAND_OVER, other=url, source_id=successor.cluster_id)
         primary.apply(encode_standby(command))
-        command = StandbyCommand(StandbyOp.RETIRE, primary.machine.standby.number)
+        number, copied = primary.machine.standby.number, successor.machine.standby.number
+        successor.apply(encode_standby(StandbyCommand(StandbyOp.ROWS, copied, hand_over=number)))
+        command = StandbyCommand(StandbyOp.RETIRE, number)
         primary.apply(encode_standby(command))
 
     def takes_writes(self, cluster: Cluster) -> bool:
@@ -913,6 +919,12 @@ def trust_any_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lookout, "keeps_deletions", lambda _: True)
 
 
+def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A standby ends the alarm of one that has the same flags."""
+    for module in (lookout, switch):
+        monkeypatch.setattr(module, "list_names", list_client_urls)
+
+
 def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:
     """An answer of this kind counts, whoever gave it."""
     ask_current = Source._ask_current
@@ -957,6 +969,7 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
         pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
         trust_any_snapshot,
+        mark_by_urls_alone,
         trust_any_compaction,
         trust_a_retired_member_s_revision,
     ],

@@ -47,6 +47,8 @@ class StandbyStatusResponse(Message):
     error: str = of(8, "string")
     successor_id: int = of(9, "uint64")
     """Of a retired cluster: the cluster that took over."""
+    hand_over: int = of(10, "uint64")
+    """Of a retired cluster: the number of its last handing over. Former versions do not say."""
 
 
 @changeable

@@ -603,8 +603,8 @@ def test_a_promotion_waits_for_the_next_leader(tmp_path: Path) -> None:
         assert standby_command(standby, "promote") == 0
 
 
-def test_an_interrupted_switch_ends_with_one_primary(tmp_path: Path) -> None:
-    """What the standby's leader asks of the primary, up to where it might have died."""
+def test_a_switch_that_the_standby_has_not_noted_is_left_to_the_operator(tmp_path: Path) -> None:
+    """What another standby with the same flags asks of the primary, or a leader of a former version."""
     (tmp_path / "primary").mkdir()
     with (
         Cluster("raftkv", tmp_path / "primary") as primary,
@@ -634,7 +634,9 @@ def test_an_interrupted_switch_ends_with_one_primary(tmp_path: Path) -> None:
             source.call(api.SERVICE + b"Retire", end, api.RetireResponse, is_write=True)
             if go_on:
                 source.put("a", "2")
-        wait_for(lambda: takes_writes(client), 20, "the standby completes what was begun")
+        wait_for(lambda: "no such promotion" in find_obstacle(standby), 20, "it says so")
+        wait_for(lambda: client.get("a") == b"2", 20, "the last change arrives")
+        assert standby_command(standby, "promote", "--force") == 0
         assert client.get("a") == b"2"
         with pytest.raises(RequestError, match=f"{url} took over"):
             source.put("a", "3")

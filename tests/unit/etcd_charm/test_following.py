@@ -205,6 +205,7 @@ def test_a_cluster_whose_follow_is_refused_is_not_healthy():
         switch.FULL,
         lookout.FOREIGN,
         lookout.NO_SUCCESSOR,
+        lookout.TWIN,
         follower.BOTH_RETIRED,
         follower.DATA_LOST,
         follower.NO_SUCCESSOR,

@@ -86,6 +86,7 @@ def status(host: Host, call: Call, data: bytes) -> None:
         state.other,
         state.promoted_at,
         successor_id=state.source_id if state.phase == Phase.RETIRED else 0,
+        hand_over=state.number if state.phase == Phase.RETIRED else 0,
     )
     if progress is not None:
         answer.is_reader = True

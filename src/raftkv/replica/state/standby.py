@@ -76,6 +76,10 @@ class StandbyState(Message):
     """Rows of an incomplete copy."""
     promoted_at: int = of(6, "int64")
     """The last revision that came from the primary; 0 if this cluster never took over."""
+    token: int = of(7, "uint64")
+    """Drawn before it first stops a primary: standbys with equal flags have the same ID and URLs."""
+    hand_over: int = of(8, "uint64")
+    """The number of the last handing over that this cluster got from a raftkvd."""
 
 
 @changeable
@@ -107,6 +111,9 @@ class StandbyCommand(Message):
     users: list[KeyValue] = of(11, "repeated KeyValue")
     """Users, roles and flags as the backend holds them; none: as before."""
     is_forced: bool = of(12, "bool")
+    token: int = of(13, "uint64")
+    hand_over: int = of(14, "uint64")
+    """Both as in the state; 0: as before."""
 
 
 VOID: Final = RequestError(Code.ABORTED, "raftkv: void: the standby is at another point")
@@ -294,8 +301,10 @@ def _take_rows(
         if command.after > revision:
             return VOID
         rows = [row for row in decode_rows(command.rows) if revision_of(row) > revision]
-        # Former versions keep the first addresses. No checksum covers them, and no command asks.
+        # Former versions do not note these. No checksum covers them, and no command asks.
         state.other = command.other or state.other
+        state.token = command.token or state.token
+        state.hand_over = command.hand_over or state.hand_over
     else:
         return VOID
     for lease in command.leases:

@@ -15,7 +15,7 @@ starts obeys it and leaves them out for good.
 | --- | --- |
 | 63-48 | always ``STOP_MARK`` |
 | 47-32 | the lowest of the standby's cluster ID |
-| 31-16 | a checksum of its client URLs: clusters with the default peer URL have equal IDs |
+| 31-16 | a checksum of its names (``list_names``): clusters with the default peer URL have equal IDs |
 | 15-0 | the attempt, any number |
 """
 
@@ -43,15 +43,15 @@ _WAS_ON: Final = (
 )
 
 
-def make_mark(cluster_id: int, client_urls: Iterable[str], attempt: int) -> int:
+def make_mark(cluster_id: int, names: Iterable[str], attempt: int) -> int:
     """What stands in the place of a member's ID."""
-    checksum = zlib.crc32(",".join(sorted(client_urls)).encode()) & 0xFFFF
+    checksum = zlib.crc32(",".join(sorted(names)).encode()) & 0xFFFF
     return STOP_MARK << 48 | (cluster_id & 0xFFFF) << 32 | checksum << 16 | attempt & 0xFFFF
 
 
-def is_mark_of(member_id: int, cluster_id: int, client_urls: Iterable[str]) -> bool:
+def is_mark_of(member_id: int, cluster_id: int, names: Iterable[str]) -> bool:
     """Whether this standby raised the alarm."""
-    return member_id >> 16 == make_mark(cluster_id, client_urls, 0) >> 16
+    return member_id >> 16 == make_mark(cluster_id, names, 0) >> 16
 
 
 def is_mark_of_id(member_id: int, cluster_id: int) -> bool:

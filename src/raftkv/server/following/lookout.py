@@ -39,6 +39,7 @@ from raftkv.server.following.proposals import (
     ask_loop,
     confirm_leadership,
     list_client_urls,
+    list_names,
 )
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
 from raftkv.server.following.source import STALE, Source
@@ -61,6 +62,11 @@ NO_SUCCESSOR: Final = (
 SPENT: Final = (
     "the cluster that --follow names has retired for this one, but perhaps in an earlier promotion: follow "
     "the cluster that takes writes. Only if there is none, take over with `standby promote --force`"
+)
+TWIN: Final = (
+    "the primary has retired for a standby with this one's ID and URLs, but this one knows of no such "
+    "promotion: follow the cluster that takes writes. Only if there is none, take over with "
+    "`standby promote --force`"
 )
 DAMAGED: Final = (
     "the primary takes no writes: its alarm CORRUPT is on, so the data of a member may be damaged"
@@ -307,13 +313,17 @@ class Lookout(threading.Thread):
         is_retired = status.phase == Phase.RETIRED.name.lower()
         urls = list_client_urls(self._host)
         is_for_us = not set(urls).isdisjoint(status.other.split(","))
-        if status.phase == HANDING_OVER and is_for_us:
+        if status.phase == HANDING_OVER and is_for_us and self._host.machine.standby.token:
             self._end_handing_over(urls)
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
         if is_ours and may_be_spent:
             self._progress.retirement = SPENT
             return False
         if is_ours and here.is_following:
+            asked = self._host.machine.standby.hand_over
+            if not asked or status.hand_over not in (0, asked):
+                self._progress.retirement = TWIN
+                return False
             proposals = Proposals(self._host)
             command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=header.revision)
             proposals.submit(encode_standby(command))
@@ -342,8 +352,8 @@ class Lookout(threading.Thread):
             return
         alarms = client.alarm_list()
         confirm_leadership(self._host)  # so none of them is of a later leader
-        cluster_id, urls = self._host.cluster_id, list_client_urls(self._host)
-        ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, urls)]
+        cluster_id, names = self._host.cluster_id, list_names(self._host)
+        ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, names)]
         may_end = ask_loop(self._host, self._may_end_stops)
         if may_end and may_be_spent and any(alarm.kind == etcd_stop.KIND for alarm in ours):
             self._progress.retirement = SPENT

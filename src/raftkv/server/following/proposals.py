@@ -61,6 +61,11 @@ def list_client_urls(host: LoopHost) -> list[str]:
     return [url for member in host.membership.members.values() for url in member.client_urls]
 
 
+def list_names(host: LoopHost) -> list[str]:
+    """The same with its token, which also tells those apart that have the same URLs."""
+    return [*list_client_urls(host), str(host.machine.standby.token)]
+
+
 def confirm_leadership(host: LoopHost) -> None:
     """Wait until whatever was proposed before, here or by a former leader, is applied or lost.
 

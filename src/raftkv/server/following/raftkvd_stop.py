@@ -49,7 +49,7 @@ class StoppedRaftkvd:
         self._client = client
         request = api.HandOverRequest(",".join(client_urls), cluster_id)
         answer = call_when_prepared(client, b"HandOver", request, api.HandOverResponse)
-        self._number = answer.number
+        self.number = answer.number
 
     def retire(self) -> None:
         """For good.
@@ -71,5 +71,5 @@ class StoppedRaftkvd:
             self._end(go_on=True)
 
     def _end(self, *, go_on: bool) -> None:
-        request = api.RetireRequest(self._number, go_on)
+        request = api.RetireRequest(self.number, go_on)
         self._client.call(api.SERVICE + b"Retire", request, api.RetireResponse, is_write=True)

@@ -26,7 +26,9 @@ from raftkv.server.following.proposals import (
     LoopHost,
     NotAppliedError,
     Proposals,
+    confirm_leadership,
     list_client_urls,
+    list_names,
 )
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd, UnconfirmedError, demand_prepared
 from raftkv.server.following.status import Progress
@@ -143,11 +145,15 @@ class Switch(threading.Thread):
         self._prepare()
         if self._has_taken_over():
             return 0.0
+        confirm_leadership(self._host)  # a former leader's token is here then
+        self._note(token=self._host.machine.standby.token or self._host.new_lease_id())
         self._progress.is_switching = True
         began_s = time.monotonic()
         primary = self._stop_primary()
         self._has_stopped = True
         try:
+            if isinstance(primary, StoppedRaftkvd):
+                self._note(hand_over=primary.number)
             revision = self._fetch_rest()
             primary.retire()
         except BaseException:
@@ -164,6 +170,14 @@ class Switch(threading.Thread):
             text = "the primary has stopped, but this member could not finish the promotion"
             raise UnconfirmedError(f"{text}: {error}") from None
         return time.monotonic() - began_s
+
+    def _note(self, *, token: int = 0, hand_over: int = 0) -> None:
+        """Replicate how the next leader can tell this attempt from another standby's."""
+        self._demand_copy()
+        proposals = Proposals(self._host, term=self._term)
+        command = StandbyCommand(StandbyOp.ROWS, self._number, token=token, hand_over=hand_over)
+        proposals.submit(encode_standby(command))
+        proposals.finish()
 
     def _prepare(self) -> None:
         """Have everything here that can be while the primary takes writes.
@@ -240,16 +254,16 @@ class Switch(threading.Thread):
     def _stop_primary(self) -> StoppedRaftkvd | StoppedEtcd:
         """Let the primary take no more writes."""
         host, client = self._host, self._lookout.source.client
-        urls = list_client_urls(host)
         try:
-            return StoppedRaftkvd(client, urls, host.cluster_id)
+            return StoppedRaftkvd(client, list_client_urls(host), host.cluster_id)
         except Refused as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise
         except Unavailable:
             self._has_stopped = True  # perhaps; then the next look ends it
             raise
-        return StoppedEtcd(client, make_mark(host.cluster_id, urls, host.new_lease_id()))
+        mark = make_mark(host.cluster_id, list_names(host), host.new_lease_id())
+        return StoppedEtcd(client, mark)
 
     def _catch_up(self, revision: int, deadline: float | None = None) -> None:
         deadline = deadline or time.monotonic() + CATCH_UP_S
