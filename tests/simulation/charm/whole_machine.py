@@ -296,7 +296,9 @@ class WholeMachine(FakeEngine):
         actor = self.actor
         actor.restore = Restore(options.restore_id, actor.name, options.token)
         actor.restore_state, self.restore_problem = RestoreState.READY, ""
-        actor.snapshot, actor.replaces = kept, actor.cluster
+        # A restorer that is joining again has no data of its own.
+        ours = (unit.cluster for unit in self.model.present if unit.data_token == wanted.token)
+        actor.snapshot, actor.replaces = kept, actor.cluster or next(filter(None, ours), None)
         actor.restored_from, self.ordered_s = wanted.token, self.model.now_s
         actor.snapshot_has_auth = True
         self.target = options.target if options.keeps_backup else None
