@@ -10,22 +10,22 @@ from collections.abc import Mapping
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-EXECUTED = (
-    "README.md",
-    "docs/how-to/commands.md",
-    "docs/how-to/back-up-and-restore.md",
-    "docs/how-to/change-the-engine.md",
-    "docs/how-to/keep-a-standby.md",
-    "docs/how-to/move-in-from-etcd.md",
-    "docs/how-to/operate.md",
-    "docs/how-to/relate-a-charm.md",
-    "docs/how-to/run-raftkvd-without-juju.md",
-    "docs/how-to/scale.md",
-    "docs/how-to/storage.md",
-    "docs/how-to/tls-and-client-certificates.md",
-    "docs/tutorial/first-cluster.md",
-)
-"""Pages whose every command is run by `tests/integration/etcd/test_pages.py`."""
+EXECUTED = {
+    "README.md": 7,
+    "docs/how-to/back-up-and-restore.md": 40,
+    "docs/how-to/change-the-engine.md": 12,
+    "docs/how-to/commands.md": 19,
+    "docs/how-to/keep-a-standby.md": 12,
+    "docs/how-to/move-in-from-etcd.md": 9,
+    "docs/how-to/operate.md": 8,
+    "docs/how-to/relate-a-charm.md": 3,
+    "docs/how-to/run-raftkvd-without-juju.md": 26,
+    "docs/how-to/scale.md": 10,
+    "docs/how-to/storage.md": 7,
+    "docs/how-to/tls-and-client-certificates.md": 20,
+    "docs/tutorial/first-cluster.md": 29,
+}
+"""How many commands of each page `tests/integration/etcd/test_pages.py` works through."""
 _FAILED_ACTION = re.compile(r"^Action id \d+ failed: ", re.MULTILINE)
 _BLOCK = re.compile(r"```(?:ba)?sh(?:ell)?\n(.*?)```", re.DOTALL)
 

@@ -43,7 +43,9 @@ def test_every_action_is_named_in_some_document_beside_the_reference():
 
 
 def test_every_page_with_commands_is_executed():
-    assert list_pages() == tuple(sorted(EXECUTED))
+    """Those tests are long, so a new command would fail them only much later."""
+    found = {page: len(read_commands(page)) for page in list_pages()}
+    assert found == EXECUTED, "bring the page's test in test_pages.py up to date, then its number"
 
 
 def test_every_executed_page_is_worked_through_to_its_end():

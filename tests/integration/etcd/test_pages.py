@@ -666,6 +666,11 @@ def test_run_raftkvd_without_juju(folder):
                 page.run("member promote")
                 page.run("member remove")
                 process.wait(timeout=60)
+            page.replace("<data-dir>", "m4.data")
+            page.replace("<new-data-dir>", "saved.data")
+            page.run("snapshot export", instead=("python", "opt/bin/python"))
+            page.run("snapshot restore")
+            assert (folder / "saved.data/member").is_dir()
             with open_daemon(network, folder, make_proxy(folder, page.prepare("--proxy on"))):
                 proxy = "http://127.0.0.9:2379/v2/keys/by-proxy"
                 wait_for(lambda: is_answering(network, proxy, "-XPUT", "-dvalue=1"), 30, "proxy")
