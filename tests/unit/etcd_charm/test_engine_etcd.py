@@ -96,7 +96,7 @@ class Releases:
 
     def __init__(self, paths, folder):
         self.engine, self.folder, self.cluster = EtcdEngine(paths), folder, ""
-        self.members = frozenset({1, 2})
+        self.members, self.running = frozenset({1, 2}), ""
 
     def attach(self, version, *, has_peers=False):
         files = {name: self.folder / f"{name}-{version}" for name in ("etcd", "etcdctl")}
@@ -115,7 +115,9 @@ class Releases:
     def answer(self):
         if not self.cluster:
             raise ConnectionRefusedError
-        return io.BytesIO(f'{{"etcdcluster": "{self.cluster}"}}'.encode())
+        return io.BytesIO(
+            f'{{"etcdcluster": "{self.cluster}", "etcdserver": "{self.running}"}}'.encode()
+        )
 
 
 @pytest.fixture
@@ -185,16 +187,16 @@ def test_what_3_4_restored_goes_through_a_release_that_drops_former_members(
     releases.engine.restore(RestoreOrder(Path("db"), "etcd0", "https://a:2380", "t", made))
     assert releases.attach(version) == version, "the snapshot was only verified"
     made.rename(tmp_path / "data")
-    for installed, releases.cluster in (
-        ("3.4.23", "3.4.0"),
-        ("3.5.26", "3.4.0"),  # it has not started yet
-        ("3.5.9", "3.5.0"),
-        ("3.5.25", "3.5.0"),
+    for installed, releases.running, releases.cluster in (
+        ("3.4.23", "3.4.23", "3.4.0"),
+        ("3.5.26", "3.4.23", "3.4.0"),
+        ("3.5.9", "3.5.9", "3.5.0"),
+        ("3.5.26", "3.5.25", "3.5.0"),
     ):
         releases.attach(installed)
         with pytest.raises(NeedsOperator, match=r"with 3\.5\.26 or a later 3\.5"):
             releases.attach(version)
-    releases.attach("3.5.26")
+    releases.running = "3.5.26"
     assert releases.attach(version) == version
 
 

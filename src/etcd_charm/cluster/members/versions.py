@@ -37,19 +37,17 @@ def find_misfit(cluster: str, version: str, application: str) -> str:
     )
 
 
-def find_missed_repair(cluster: str, installed: str, version: str, application: str) -> str:
-    """Return why an etcd cannot yet take data that 3.4 restored; empty if it can.
+def find_missed_repair(running: str, version: str, application: str) -> str:
+    """Return why etcd 3.6 or later cannot yet take data that 3.4 restored; empty if it can.
 
-    That restore leaves the snapshot's members in the database, and from 3.6 on etcd counts them.
+    That restore leaves the snapshot's members in the database, and those versions count them.
     """
-    release = tuple(map(int, re.findall(r"\d+", installed)[:3]))
-    is_repaired = release >= REPAIRING_RELEASE and parse_version(cluster) >= (3, 5)
-    if is_repaired or not parse_version(installed) < (3, 6) <= parse_version(version):
+    if tuple(map(int, re.findall(r"\d+", running)[:3])) >= REPAIRING_RELEASE:
         return ""
     return (
-        f"etcd {version} would count the members of the snapshot that 3.4 restored: first run "
-        f"juju attach-resource {application} etcd=./etcd with "
-        f"{'.'.join(map(str, REPAIRING_RELEASE))} or a later 3.5"
+        f"etcd {version} would count the members of the snapshot that 3.4 restored: first let this "
+        f"member run with {'.'.join(map(str, REPAIRING_RELEASE))} or a later 3.5 "
+        f"(juju attach-resource {application} etcd=./etcd)"
     )
 
 

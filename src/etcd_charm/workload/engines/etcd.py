@@ -107,7 +107,7 @@ class EtcdEngine(Engine):
         cluster = self._keep_cluster_version(version)
         if cluster and self.mark.is_file() and self._current.resolve() != target.resolve():
             self._demand_step(cluster, version, supplies)
-            self._demand_repair(cluster, version, supplies.application)
+            self._demand_repair(version, supplies.application)
         self._switch(target)
         (self._paths.etcd_versions / REFUSED_FILE).unlink(missing_ok=True)
         return version
@@ -125,7 +125,7 @@ class EtcdEngine(Engine):
         noted = note.read_text() if note.is_file() else ""
         if parse_version(noted) == parse_version(wanted) == self._read_version():
             return noted
-        if said := self._ask_cluster_version():
+        if said := self._ask_version("etcdcluster"):
             with contextlib.suppress(OSError):  # a full disk: the next hook asks again
                 host.write_file(note, said, mode=0o644)
         return said or noted
@@ -153,25 +153,26 @@ class EtcdEngine(Engine):
         if is_refused or wanted < parse_version(cluster) or not self._is_alone():
             raise NeedsOperator(misfit)
 
-    def _demand_repair(self, cluster: str, version: str, application: str) -> None:
+    def _demand_repair(self, version: str, application: str) -> None:
         """Refuse an etcd that would bring back the members of a snapshot that was restored here.
 
         Raises:
             NeedsOperator: names the release to go through.
         """
         home = Path(MemoryFile(self._paths.memory).load().home)
-        if (home / "data" / OLD_RESTORE_FILE).is_file():
-            installed = json.loads(self.mark.read_text())["version"]
-            if problem := find_missed_repair(cluster, installed, version, application):
-                raise NeedsOperator(problem)
+        is_crossing = self._read_version() < (3, 6) <= parse_version(version)
+        if not is_crossing or not (home / "data" / OLD_RESTORE_FILE).is_file():
+            return
+        if problem := find_missed_repair(self._ask_version("etcdserver"), version, application):
+            raise NeedsOperator(problem)
 
     def _is_alone(self) -> bool:
         """Whether this member answers, and lists no other."""
         url = MemoryFile(self._paths.memory).load().serving_url
         return len(Admin(self._paths).read_lists([url])[url] or ()) == 1
 
-    def _ask_cluster_version(self) -> str:
-        """Return the version that the members have agreed on; empty if this one does not tell."""
+    def _ask_version(self, field: str) -> str:
+        """Return a field of this member's `/version`; empty if it does not tell."""
         url = MemoryFile(self._paths.memory).load().serving_url
         if not url:
             return ""
@@ -179,10 +180,10 @@ class EtcdEngine(Engine):
             connection = connect(url, Admin(self._paths).tls, VERSION_TIMEOUT_S)
             with contextlib.closing(connection):
                 connection.request("GET", "/version")
-                said = str(json.loads(connection.getresponse().read())["etcdcluster"])
+                said = str(json.loads(connection.getresponse().read())[field])
         except (OSError, http.client.HTTPException, ValueError, KeyError):
             return ""
-        return said if parse_version(said) >= LEAST_VERSION else ""  # 3.0 until they have agreed
+        return said if parse_version(said) >= LEAST_VERSION else ""  # 3.0 until members agree
 
     def identify(self) -> str:
         target = self._current.resolve()
