@@ -116,7 +116,7 @@ def main() -> None:
     parser.add_argument("--into", type=Path, help="write the unpacked charm etcd here, no files")
     arguments = parser.parse_args()
     cache = WheelCache(ROOT / ".cache/pack")
-    if arguments.only == "here":
+    if arguments.only == "here" and arguments.into is None:
         Packer(find_arch(), cache, find_minors_here()).pack_here(ROOT / "dist/here")
         return
     packer = Packer(arguments.arch, cache)
