@@ -380,6 +380,8 @@ def undo_by_archive(page: Page, shell: Shell) -> None:
     for command in ("rm backup.db", f"{ctl} snapshot save backup.db", f"{ctl} put greeting hello"):
         done = shell.run(command)
         assert done.returncode == 0, done.stdout
+    # A change counts from when the archiver has noticed it, which may be in the next second.
+    wait_for(lambda: shell.run("ls changes/*.changes").returncode == 0, 60, "it is archived")
     kept_s = int(time.time())
     wait_for(lambda: int(time.time()) > kept_s, 5, "the next second begins")
     shell.run(f"{ctl} put greeting mistake")
