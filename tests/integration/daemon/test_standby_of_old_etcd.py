@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdwire import messages as m
+from kvclient.watches import WATCH_PATH
 from raftkv.server.following.comparison import COUNT_KEYS
 from tests.integration.daemon.test_standby import (
     copies_of,
@@ -19,6 +20,7 @@ from tests.integration.daemon.test_standby import (
 )
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
+from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
 pytestmark = pytest.mark.parametrize("engine", [engine("etcd")])
@@ -77,4 +79,31 @@ def test_other_compactions_cost_no_copy(engine: str, tmp_path: Path) -> None:
         wait_equal(client, source)
         source.compact(revision, physical=True)
         wait_equal(client, source)
+        assert copies_of(standby) == 1
+
+
+def test_it_compacts_although_the_primary_does_so_within_each_look(
+    engine: str, tmp_path: Path
+) -> None:
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", 1, ("--follow", board.url)) as standby,
+        standby.client() as client,
+    ):
+
+        def compact_again(sent: bytes) -> bool:
+            if WATCH_PATH in sent:  # its refusal tells the standby where the compaction is
+                source.compact(source.put("a", "2"))
+            return False
+
+        for _ in range(2):  # the second one comes by the watch
+            revision = source.put("a", "1")
+            wait_equal(client, source)
+        board.switch(primary.endpoints[0], compact_again)
+        with primary.client() as other:
+            other.compact(revision)
+        wait_for(lambda: client.hash_kv().compact_revision > revision, 60, "it compacts")
         assert copies_of(standby) == 1

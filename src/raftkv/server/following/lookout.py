@@ -232,7 +232,9 @@ class Lookout(threading.Thread):
         source = self.source
         if not self._is_etcd or keeps_deletions(source.client.status().version):
             return True
-        theirs = source.count_keys(revision) if revision <= here.revision else None
+        # ``here`` was read before the primary was asked, which may have compacted again since.
+        has_arrived = revision <= ask_loop(self._host, lambda: self._host.machine.kv.revision)
+        theirs = source.count_keys(revision) if has_arrived else None
         if theirs is None:
             return False
         if theirs != count_keys_here(self._host, revision):
