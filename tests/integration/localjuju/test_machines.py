@@ -216,7 +216,8 @@ def traces(state: Path) -> list[str]:
     for command in (["ip", "link"], ["ip", "route", "show", "table", "all"], ["losetup", "-a"]):
         text = subprocess.run(command, capture_output=True, text=True, check=True).stdout
         found += [line for line in text.splitlines() if f"ljj{tag}" in line or str(state) in line]
-    found += map(str, Path("/sys/fs/cgroup").glob(f"**/ljj{tag}*"))
+    # Unlike `glob`, this goes on when a group of another model ends meanwhile.
+    found += [group for group, _, _ in os.walk("/sys/fs/cgroup") if f"/ljj{tag}" in group]
     found += map(str, Path("/run/netns").glob("*"))
     return found
 

@@ -250,7 +250,7 @@ def test_nothing_is_left_of_the_last_model(juju: jubilant.Juju, state: Path) -> 
     pid = int((state / "daemon.lock").read_text())
     juju.destroy_model("meadow")
     assert bridge not in {name for _, name in socket.if_nameindex()}
-    assert not list(Path("/sys/fs/cgroup").glob(f"**/ljj{tag}"))
+    assert not [group for group, _, _ in os.walk("/sys/fs/cgroup") if f"/ljj{tag}" in group]
     assert str(state) not in Path("/proc/self/mounts").read_text()
     with contextlib.suppress(ProcessLookupError):
         select.select([os.pidfd_open(pid)], [], [], 10)
