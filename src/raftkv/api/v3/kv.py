@@ -130,7 +130,7 @@ def compact(host: Host, call: Call, data: bytes) -> None:
 def txn(host: Host, call: Call, data: bytes) -> None:
     """Txn; one that only reads does not go through the log."""
     if call.identity is None:
-        if host.audit is not None and isinstance(call, AuditedRequest):
+        if isinstance(call, AuditedRequest):
             usual = call.usual
         else:
             usual = read_usual_txn(data, host.limits.max_txn_ops)
