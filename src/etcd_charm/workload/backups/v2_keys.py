@@ -58,19 +58,34 @@ def read_tree(url: str, tls: ClientTLS, *, quorum: bool = True) -> dict[str, Any
 
 
 def list_writes(root: dict[str, Any]) -> Iterator[tuple[str, dict[str, str]]]:
-    """Yield the path and the form of each write that restores a tree, parents first."""
+    """Yield the path and the form of each write that restores a tree, parents first.
+
+    Directories get their TTLs last, children first. If one ended before all its keys were written, the
+    next key would create it again, for good.
+    """
     stack = list(reversed(root.get("nodes", [])))
+    ending = []
     while stack:
         node = stack.pop()
-        form: dict[str, str] = {}
-        if node.get("ttl"):
-            form["ttl"] = str(max(1, int(node["ttl"])))
+        key, ttl = str(node["key"]), _read_ttl(node)
         if node.get("dir"):
-            form["dir"] = "true"
+            yield key, {"dir": "true"}
             stack.extend(reversed(node.get("nodes", [])))
+            if ttl:
+                ending.append((key, {"dir": "true", "prevExist": "true", **ttl}))
         else:
-            form["value"] = str(node.get("value", ""))
-        yield str(node["key"]), form
+            yield key, {"value": str(node.get("value", "")), **ttl}
+    yield from reversed(ending)
+
+
+def _read_ttl(node: dict[str, Any]) -> dict[str, str]:
+    """Return the field of a form that lets a node end, if it does.
+
+    Without a leader nothing expires, so TTLs fall below 1. etcd leaves out one that is 0.
+    """
+    if "expiration" not in node and not node.get("ttl"):
+        return {}
+    return {"ttl": str(max(1, int(node.get("ttl", 0))))}
 
 
 def write_if_served(url: str, tls: ClientTLS, root: dict[str, Any]) -> bool:
