@@ -8,12 +8,12 @@ import errno
 import sys
 import time
 from collections.abc import Sequence
-from functools import partial
 from itertools import pairwise, zip_longest
 from pathlib import Path
-from typing import Final
+from typing import Final, TextIO
 
 from etcdwire.changes.segments import Span
+from etcdwire.data_classes import changeable
 from kvclient import Client
 from kvclient.archive.chain import find_begin, find_end
 from kvclient.archive.collector import REMEDY, Collector
@@ -74,7 +74,7 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         raise UsageError(f"--rev={arguments.rev} is negative")
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     raise_signals()
-    with connect(options) as client:
+    with contextlib.redirect_stderr(_LossyLog(sys.stderr)), connect(options) as client:
         collector = _begin(client, folder, arguments.rev)
         collector.age_s = age_s
 
@@ -83,13 +83,31 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
             collector,
             lambda name, data: _keep(folder, name, data, signals),
             _say,
-            partial(_write_metrics, arguments.metrics_file, collector),
+            _Metrics(arguments.metrics_file, collector).write,
         )
         signals = stop_on_signals(following.stop)
         _say(f"Archiving changes from revision {collector.next_revision} on in {folder}")
         following.run()
         _say(f"Archived up to revision {collector.next_revision - 1}")
     raise Interrupted(signals[0])
+
+
+@changeable
+class _LossyLog:
+    """Standard error, whose failure ends nothing: it may be a terminal that was closed long ago, or a
+    file on the disk that is full.
+    """
+
+    stream: TextIO
+
+    def write(self, text: str) -> int:
+        with contextlib.suppress(OSError):
+            self.stream.write(text)
+        return len(text)
+
+    def flush(self) -> None:
+        with contextlib.suppress(OSError):
+            self.stream.flush()
 
 
 def _keep(folder: Path, name: str, data: bytes, signals: Sequence[int]) -> None:
@@ -111,14 +129,39 @@ def _keep(folder: Path, name: str, data: bytes, signals: Sequence[int]) -> None:
             return
 
 
-def _write_metrics(file: Path | None, collector: Collector, revision: int, second: int) -> None:
-    """All changes up to a revision are kept, and there was none after it until this second."""
-    if file is None:
-        return
-    text = (
+@changeable
+class _Metrics:
+    """The file of ``--metrics-file``, if there is one."""
+
+    file: Path | None
+    collector: Collector
+    _has_failed: bool = False
+
+    def write(self, revision: int, second: int) -> None:
+        """All changes up to a revision are kept, and there was none after it until this second.
+
+        A failure is reported once: a file that never appears does not get old, so no alert fires.
+        """
+        if self.file is None:
+            return
+        text = _format_metrics(self.collector.first_revision, revision, second)
+        partial_file = Path(f"{self.file}.part")
+        try:
+            partial_file.write_text(text)
+            partial_file.replace(self.file)
+        except OSError as error:
+            if not self._has_failed:
+                _say(f"Warning: cannot write {self.file}: {error.strerror}")
+            self._has_failed = True
+        else:
+            self._has_failed = False
+
+
+def _format_metrics(first_revision: int, revision: int, second: int) -> str:
+    return (
         "# HELP raftkv_archive_first_revision From here on no change is missing.\n"
         "# TYPE raftkv_archive_first_revision gauge\n"
-        f"raftkv_archive_first_revision {collector.first_revision}\n"
+        f"raftkv_archive_first_revision {first_revision}\n"
         "# HELP raftkv_archive_revision Up to here every change is kept.\n"
         "# TYPE raftkv_archive_revision gauge\n"
         f"raftkv_archive_revision {revision}\n"
@@ -126,10 +169,6 @@ def _write_metrics(file: Path | None, collector: Collector, revision: int, secon
         "# TYPE raftkv_archive_timestamp_seconds gauge\n"
         f"raftkv_archive_timestamp_seconds {second}\n"
     )
-    partial_file = file.with_name(f"{file.name}.part")
-    with contextlib.suppress(OSError):  # then it gets old, which is what it is watched for
-        partial_file.write_text(text)
-        partial_file.replace(file)
 
 
 def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:

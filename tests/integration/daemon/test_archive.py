@@ -599,6 +599,38 @@ def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
         assert verify(disk).runs == (Span(revision, last),)
 
 
+def test_archiving_goes_on_when_its_messages_cannot_be_written(tmp_path: Path) -> None:
+    changes = tmp_path / "changes"
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        archiving = start_archive(cluster.endpoints, changes)
+        try:
+            assert archiving.stderr is not None
+            archiving.stderr.close()
+            archiving.send_signal(signal.SIGSTOP)
+            client.compact(max(client.put("a", value) for value in "123"))
+            cluster.kill()  # its memory still has what was compacted
+            cluster.start_members()
+            last = client.put("b", "1")
+            archiving.send_signal(signal.SIGCONT)
+            wait_for(lambda: find_end(list_spans(changes)) == last, 20, "it is behind the gap")
+        finally:
+            archiving.kill()
+            archiving.wait()
+
+
+def test_metrics_that_cannot_be_written_are_reported_once(tmp_path: Path) -> None:
+    changes, metrics = tmp_path / "changes", tmp_path / "missing/archive.prom"
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        archiving = start_archive(cluster.endpoints, changes, f"--metrics-file={metrics}")
+        for count in (1, 2):
+            client.put("a", "1")
+            wait_for(lambda count=count: len(list_spans(changes)) == count, 20, "it is kept")
+        metrics.parent.mkdir()
+        wait_for(metrics.exists, 20, "the metrics are written")
+        archiving.terminate()
+        assert archiving.communicate(timeout=30)[1].count(f"cannot write {metrics}") == 1
+
+
 def test_the_metrics_show_a_gap(tmp_path: Path) -> None:
     changes, metrics = tmp_path / "changes", tmp_path / "archive.prom"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
