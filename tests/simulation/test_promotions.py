@@ -566,6 +566,9 @@ class World:
         deletion = m.RequestOp(request_delete_range=m.DeleteRangeRequest(key))
         put = m.RequestOp(request_put=m.PutRequest(b"kept"))
         self.primary.must("Txn", m.TxnRequest(success=[deletion, put]), m.TxnResponse)
+        if self.count % 2:  # it comes back, and another compaction follows before anybody looks
+            self.primary.must("Put", m.PutRequest(key), m.PutResponse)
+            self.expected[key] = b""
         self.expected[b"kept"], self.compacted = b"", self.primary.machine.kv.revision
         standby.follow(withheld=key)
 
@@ -623,6 +626,9 @@ class World:
         assert len(writable) == 1, f"{len(writable)} clusters take writes"
         found = writable[0].must("Range", m.RangeRequest(b"\0", b"\0"), m.RangeResponse)
         assert {row.key: row.value for row in found.kvs} == self.expected
+        for row in found.kvs:  # comparisons and the next put go by the index
+            numbers = (row.mod_revision, row.create_revision, row.version)
+            assert writable[0].machine.kv.numbers(row.key) == numbers
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
         assert writable[0].machine.auth.roles.keys() == self.roles
@@ -925,6 +931,11 @@ def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "list_names", list_client_urls)
 
 
+def trust_as_many_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody looks for keys that were created again after a withheld deletion."""
+    monkeypatch.setattr(lookout, "has_created_twice", lambda *_: False)
+
+
 def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:
     """An answer of this kind counts, whoever gave it."""
     ask_current = Source._ask_current
@@ -971,6 +982,7 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         trust_any_snapshot,
         mark_by_urls_alone,
         trust_any_compaction,
+        trust_as_many_keys,
         trust_a_retired_member_s_revision,
     ],
 )

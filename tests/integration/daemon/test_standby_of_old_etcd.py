@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -64,6 +65,28 @@ def test_a_deletion_beside_a_put_does_not_outlast_a_promotion(engine: str, tmp_p
         assert (client.get("a"), client.get("b")) == (None, b"1")
 
 
+def test_a_key_that_comes_back_hides_no_deletion(engine: str, tmp_path: Path) -> None:
+    with (
+        Cluster(engine, tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        with lagging(standby, primary):
+            source.txn(m.TxnRequest(success=[put(b"b"), DELETION]))
+            source.compact(source.status().revision, physical=True)
+            created = source.put("a", "again")
+        slow = partial(primary.members[0].read_metric, "etcd_debugging_mvcc_slow_watcher_total")
+        wait_for(lambda: not slow(), 60, "the watch has caught up")
+        source.compact(created)  # here both have as many keys
+        wait_for(lambda: not standby_command(standby, "promote"), 60, "it takes over")
+        client.put("a", "2")
+        (found,) = client.range(m.RangeRequest(b"a")).kvs
+        assert (found.create_revision, found.version) == (created, 2)
+
+
 def test_other_compactions_cost_no_copy(engine: str, tmp_path: Path) -> None:
     with (
         Cluster(engine, tmp_path) as primary,
@@ -75,6 +98,7 @@ def test_other_compactions_cost_no_copy(engine: str, tmp_path: Path) -> None:
         for first in range(0, COUNT_KEYS + 1, 125):
             source.txn(m.TxnRequest(success=[put(b"%d" % (first + i)) for i in range(125)]))
         source.txn(m.TxnRequest(success=[DELETION, put(b"\0")]))
+        source.put("a", "again")
         revision = source.put("later", "1") - 1
         wait_equal(client, source)
         source.compact(revision, physical=True)

@@ -15,6 +15,7 @@ from itertools import zip_longest
 from typing import Final
 
 from etcdwire import messages as m
+from etcdwire.changes.rows import REVISION_SHIFT, key_of, origin_of
 from etcdwire.errors import ApiError
 from etcdwire.protobuf import decode
 from kvclient import KvClientError
@@ -37,6 +38,9 @@ READ_BYTES_MAX: Final = 32 << 20
 PAGE_KEYS: Final = 1000
 COUNT_KEYS: Final = 10_000
 """Counted in one turn of the loop: some milliseconds."""
+SEARCH_ROWS: Final = 1000
+SEARCH_BYTES: Final = 4 << 20
+"""The same for rows that are read."""
 _ALL: Final = b"\0"
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
 _LOG: Final = logging.getLogger("raftkv.following")
@@ -65,6 +69,37 @@ def count_keys_here(host: LoopHost, revision: int) -> int:
             raise NotAppliedError("the rows here have changed")
         total, key = total + found[0], found[1]
     return total
+
+
+def has_created_twice(host: LoopHost, after: int, revision: int) -> bool:
+    """Whether a key was created, between two revisions, while the standby still had it.
+
+    Then its deletion is missing. The index counts on from the former version, and no hash shows that.
+
+    Raises:
+        NotAppliedError: it has those revisions no more.
+    """
+    end = revision + 1 << REVISION_SHIFT
+
+    def search_slice(first: int) -> tuple[bool, int] | None:
+        kv, size_bytes = host.machine.kv, 0
+        if kv.refusal is not None or kv.compact_revision > after:
+            return None
+        for count, (row_id, row) in enumerate(kv.rows_from(first)):
+            if row_id >= end or count >= SEARCH_ROWS or size_bytes >= SEARCH_BYTES:
+                return False, row_id
+            if origin_of(row)[1] == 1 and kv.previous_id(key_of(row), row_id):
+                return True, end
+            size_bytes += len(row)
+        return False, end
+
+    is_found, next_id = False, after + 1 << REVISION_SHIFT
+    while next_id < end:
+        found = ask_loop(host, partial(search_slice, next_id))
+        if found is None:
+            raise NotAppliedError("the rows here have changed")
+        is_found, next_id = found
+    return is_found
 
 
 class Comparison(threading.Thread):

@@ -29,7 +29,7 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.calls import announce
-from raftkv.server.following.comparison import count_keys_here
+from raftkv.server.following.comparison import count_keys_here, has_created_twice
 from raftkv.server.following.course import split_leases
 from raftkv.server.following.download import Download
 from raftkv.server.following.proposals import (
@@ -224,7 +224,8 @@ class Lookout(threading.Thread):
         """Whether a compaction of the primary is known to have cost this standby no deletion.
 
         An older etcd serves a watch that lags, and is just at that revision, without its deletions. Then
-        more keys are here than there. Until the compaction is here, each leader and promotion asks.
+        more keys are here than there, unless they were created again before a later compaction. Until
+        the compaction is here, each leader and promotion asks.
 
         Raises:
             NotAppliedError: it has; a new copy follows.
@@ -237,7 +238,8 @@ class Lookout(threading.Thread):
         theirs = source.count_keys(revision) if has_arrived else None
         if theirs is None:
             return False
-        if theirs != count_keys_here(self._host, revision):
+        ours = count_keys_here(self._host, revision)
+        if ours != theirs or has_created_twice(self._host, here.compact_revision, revision):
             self._progress.differences = {here.number: MISSED.format(revision)}
             self._progress.end_changes()
             raise NotAppliedError(MISSED.format(revision))
