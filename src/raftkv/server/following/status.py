@@ -88,7 +88,7 @@ class Progress:
     def note(self, asked_at_s: float, revision: int) -> None:
         """The primary was at this revision when it was asked, or soon after."""
         self.source_revision = revision
-        self._asked_at_s = asked_at_s
+        self._asked_at_s, self.silence = asked_at_s, ""
         while self._seen and self._seen[-1][1] > revision:  # it was restored: these never arrive
             self._seen.pop()
         self._seen.append((asked_at_s, revision))

@@ -305,3 +305,11 @@ def test_a_standby_of_a_retired_primary_is_not_up_to_date() -> None:
     assert progress.lag_s(102.0, revision=5) == 0
     progress.retirement = "the primary has retired"
     assert progress.lag_s(110.0, revision=5) == 9.0
+
+
+def test_a_long_look_brings_no_past_problem_back() -> None:
+    progress = Progress(now_s=100.0)
+    progress.silence = "connection refused"
+    assert progress.find_problem(101.0) == "connection refused"
+    progress.note(102.0, 5)
+    assert not progress.find_problem(110.0)
