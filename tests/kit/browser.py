@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import urllib.request
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Any
 
 import websocket
 
+from tests.kit import steady_network
 from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for
 
@@ -30,6 +32,7 @@ class Browser:
         (self._port,) = free_ports(1)
         self._process = subprocess.Popen(
             [
+                sys.executable, "-I", steady_network.__file__,
                 PROGRAM, "--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run",
                 f"--remote-debugging-port={self._port}", f"--user-data-dir={self._profile.name}",
                 "--remote-allow-origins=*", "--window-size=1200,1400", "about:blank",
@@ -53,6 +56,7 @@ class Browser:
         os.killpg(self._process.pid, signal.SIGKILL)  # its helpers as well
         self._process.wait()
         self._profile.cleanup()
+        print(*self.problems, sep="\n")  # pytest shows them if the test fails
 
     def _tabs(self) -> list[dict[str, Any]]:
         try:
