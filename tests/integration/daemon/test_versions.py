@@ -1,7 +1,8 @@
 """Members of different versions are one cluster, which uses what all of them understand.
 
 ``daemon-of-level-1.tar.xz`` is the daemon's code from before there was a second level (see
-``raftkv.replica.members.levels``), ``daemon-0.1.0.tar.xz`` that of the first release. They are never made anew.
+``raftkv.replica.members.levels``), ``daemon-0.1.0.tar.xz`` that of the first release, and
+``daemon-47ef7f0.tar.xz`` that of the first with standbys. They are never made anew.
 """
 
 from __future__ import annotations
