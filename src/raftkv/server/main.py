@@ -164,7 +164,8 @@ class _Daemon:
         sys.setrecursionlimit(sys.getrecursionlimit() + LOGGED_DEPTH_MAX)
         loop = new_event_loop()
         try:
-            loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
+            recorder = loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
+            self._close_files(recorder)
         finally:
             loop.set_exception_handler(lambda *_: None)  # tasks that are cut off have not failed
             loop.close()
@@ -179,7 +180,7 @@ class _Daemon:
         contexts: Contexts,
         bound: Sequence[Bound],
         known: Sequence[Member],
-    ) -> None:
+    ) -> Recorder:
         self._loop = loop
         self._stopped = asyncio.Event()
         driver = Driver(self._config, opened, loop, contexts.dial, known, self._stop_now)
@@ -229,7 +230,12 @@ class _Daemon:
         driver.end_proposals()
         if self._workers is not None:
             self._workers.stop()
-        driver.stop_writing()
+        return recorder
+
+    def _close_files(self, recorder: Recorder) -> None:
+        """Only after the loop's last iteration, whose timers and requests may read the store."""
+        assert self._driver is not None
+        self._driver.stop_writing()
         recorder.stop()
         if self._audit_log is not None:
             self._audit_log.stop()
