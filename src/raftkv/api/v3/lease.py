@@ -80,7 +80,7 @@ def keep_alive(host: Host, caller: Caller, call: Answerer, data: bytes) -> None:
             admit(host, caller, Level.USER, ask, call.fail, check=check)
 
     if find_write_refusal(host.standby) is None:
-        decide()
+        admit(host, caller, Level.USER, ask, call.fail, check=check)
     else:  # this member may have missed a promotion, and a client that is refused asks no other
         host.read(Confirmation(decide, call.fail))
 
