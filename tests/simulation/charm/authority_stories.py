@@ -107,6 +107,10 @@ def type_action(model: CertifiedModel) -> None:
         and former == machine.files["peer.crt"]
     ):
         raise Fault(f"{agent.actor.name} is said to have new certificates, and has none")
+    if is_done and "trusted no more" in str(agent.context.action_results):
+        is_read = machine.read_trusted("client-ca.crt") == machine.files["client-ca.crt"]
+        if agent.actor.is_running and not is_read:
+            raise Fault(f"{agent.actor.name} trusts an authority that is said to be dropped")
 
 
 def change_units(model: CertifiedModel) -> None:

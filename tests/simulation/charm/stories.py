@@ -66,6 +66,12 @@ def run_action(model: WholeModel, name: str, params: dict[str, Any], agent: Agen
         chosen = {int(entry.serial, 16) for entry in revoked if entry.cn == params.get("cn")}
         if not chosen <= set(agent.machine.prepared[-1].revoked):
             raise Fault("a certificate is said to be revoked, and is let in")
+    if name == "revoke-client-certificate" or params.get("drop-old"):
+        warning = (agent.context.action_results or {}).get("warning", "")
+        for unit, other in model.agents.items():
+            is_deaf = other.actor.is_dying or other.bag.get(bags.BAD_DISK)
+            if is_deaf and other is not agent and unit not in warning:
+                raise Fault(f"{unit} writes no files, and {name} does not say so")
     if name == "restore" and params.get("cancel") and "restore failed" in agent.status.message:
         raise Fault(f"{agent.actor.name} names a failed restore that was taken out of the status")
     if name == "generate-client-certificates":

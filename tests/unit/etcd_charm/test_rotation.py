@@ -155,10 +155,10 @@ def test_a_retired_private_key_is_deleted(revision, latest, removed):
     assert secret.removed == removed
 
 
-def rotate(bench, plane):
+def rotate(bench, plane, engine="raftkv"):
     """Run a whole rotation on one unit; return what was trusted and used in each phase."""
     b = bench()
-    state = b.found()
+    state = b.found(config={"engine": engine})
     phases = [b.engine.prepared[-1].authorities]
     state = b.run(b.context.on.action("rotate-ca", params={"plane": plane}), state)
     for _ in range(6):
@@ -208,11 +208,20 @@ def test_a_leader_with_a_wrong_clock_makes_an_authority_that_all_members_trust(
     assert new.not_valid_after_utc >= former.not_valid_after_utc
 
 
-def test_a_leaver_says_that_its_member_still_trusts_a_dropped_authority(bench):
+@pytest.mark.parametrize("unit", ["etcd/0", "etcd/1"])
+def test_a_leaver_is_named_that_still_trusts_a_dropped_authority(bench, unit):
     b, state, _ = rotate(bench, "client")
-    b.goal_state.units["etcd/0"] = "dying"
+    b.goal_state.units[unit] = "dying"
     b.run(b.context.on.action("rotate-ca", params={"plane": "client", "drop-old": True}), state)
-    assert "until it is gone" in b.context.action_results["warning"]
+    assert f"{unit} is leaving" in b.context.action_results["warning"]
+
+
+@pytest.mark.parametrize(("engine", "said"), [("raftkv", "no more"), ("etcd", "has restarted")])
+def test_dropping_an_authority_says_when_members_follow(bench, engine, said):
+    b, state, _ = rotate(bench, "client", engine)
+    b.run(b.context.on.action("rotate-ca", params={"plane": "client", "drop-old": True}), state)
+    assert said in b.context.action_results["output"]
+    assert "warning" not in b.context.action_results
 
 
 def test_the_former_authority_of_clients_is_dropped_by_an_action(bench):

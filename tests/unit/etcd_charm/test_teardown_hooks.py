@@ -40,12 +40,14 @@ def test_a_leaver_refuses_what_it_would_not_carry_out(bench, name):
     assert not b.engine.load_issued()
 
 
-def test_a_leaver_says_that_a_revocation_waits_for_its_end(bench):
+@pytest.mark.parametrize("unit", ["etcd/0", "etcd/1"])
+def test_a_revocation_names_the_leaver_that_does_not_follow_it(bench, unit):
     b, state = leaver(bench, "etcd1", "etcd2")
+    b.goal_state.units |= {"etcd/0": "active", unit: "dying"}
     state = b.run(b.context.on.action("generate-client-certificates"), state)
     revoke = b.context.on.action("revoke-client-certificate", params={"cn": "operator"})
     assert "operator" in app_bag(b.run(revoke, state))["revoked"]
-    assert "until it is gone" in b.context.action_results["warning"]
+    assert f"{unit} is leaving" in b.context.action_results["warning"]
 
 
 def test_a_leaver_hands_over_is_removed_and_stops(bench):

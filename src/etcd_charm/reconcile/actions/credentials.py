@@ -43,8 +43,11 @@ NOT_RENEWED = (
     "the server's certificate stays: an authority of the legacy form signs anew only when the option "
     "certificate-extra-sans changes"
 )
-STILL_LET_IN = "this unit is leaving: its member lets them in until it is gone"
-STILL_TRUSTED = "this unit is leaving: its member trusts that authority until it is gone"
+DROPPED = "the former {plane} authority is trusted no more"
+DROPPED_AT_RESTART = (
+    "each member trusts the former {plane} authority until it has restarted. Members restart one at a "
+    "time, and only while all others are healthy: see juju status"
+)
 README = """Client credentials of the etcd application {application}.
 
   export ETCDCTL_API=3
@@ -174,6 +177,7 @@ class CredentialActions:
                 f"revoked as soon as it is known. See list-certificates in {REVOKING_S} s"
             )
             event.set_results({"output": text, "count": "0"})
+            _warn_of_stale_members(event, facts)
             return
         if not chosen:
             known = ", ".join(f"{e.cn} ({e.serial})" for e in juju.issued) or "none"
@@ -188,8 +192,7 @@ class CredentialActions:
         self.context.carry_out()
         names = ", ".join(f"{entry.cn} ({entry.serial})" for entry in chosen)
         event.set_results({"output": f"revoked: {names}", "count": str(len(chosen))})
-        if juju.is_dying:
-            event.set_results({"warning": STILL_LET_IN})
+        _warn_of_stale_members(event, facts)
 
     def _is_user(self, facts: Facts, name: str) -> bool:
         """Whether the cluster has a user of that name, whose certificate may be on its way here."""
@@ -240,9 +243,9 @@ class CredentialActions:
                 raise ActionRefused(f"the {plane} plane trusts one authority only")
             bag[bags.NONCE] = secrets.token_hex(4)
             self.context.carry_out()
-            event.set_results({"output": f"the former {plane} authority is trusted no more"})
-            if juju.is_dying:
-                event.set_results({"warning": STILL_TRUSTED})
+            text = DROPPED_AT_RESTART if juju.settings.engine == "etcd" else DROPPED
+            event.set_results({"output": text.format(plane=plane)})
+            _warn_of_stale_members(event, facts)
             return
         rotation = Rotation(secrets.token_hex(4), plane, PHASES[0])
         credentials.begin_rotation(self.context.charm.app, self.context.charm.model, bag, rotation)
@@ -253,6 +256,21 @@ class CredentialActions:
                 "message": f"it takes {estimate_duration(facts)}: see juju status",
             }
         )
+
+
+def _warn_of_stale_members(event: ops.ActionEvent, facts: Facts) -> None:
+    """Name the units that write no new files: their members go on trusting what was taken back."""
+    lines = [
+        f"{unit} is leaving: its member accepts those certificates until it is gone"
+        for unit in sorted(facts.units_known - facts.units_alive)
+    ]
+    lines += [
+        f"{unit} has no room to write: its member may accept those certificates until it has"
+        for unit in facts.bad_disks
+        if unit != facts.unit
+    ]
+    if lines:
+        event.set_results({"warning": "\n".join(lines)})
 
 
 def _read_serial(text: str) -> str:
