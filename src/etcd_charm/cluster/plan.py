@@ -104,6 +104,8 @@ def decide(facts: Facts) -> Plan:
 def _describe_unusable(facts: Facts) -> str:
     """Return what to do about missing storage. Removal is a way out only beside a quorum."""
     remedy, view, own = UNUSABLE[facts.engine.data], facts.view, facts.member
+    if facts.engine.is_paused and facts.engine.is_running:
+        view = None  # its quorum may end with the stop of this member
     if view is not None and view.has_quorum and (own is None or keeps_quorum_without(view, own)):
         return f"{remedy}, or remove the unit"
     return f"{remedy}; the cluster may need this data"

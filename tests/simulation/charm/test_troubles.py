@@ -156,6 +156,7 @@ def test_all_units_hear_of_a_machine_that_takes_no_files(tmp_path: Path, unit: i
         fill_disk(model, agents[unit])
         pass_hours(model)
         assert "no room to write" in run_action(model, "pause", {}, agents[2])
+        run_action(model, "revoke-client-certificate", {"cn": "bob"}, agents[0])
         correct_all(model)
         judge(model)
 
@@ -467,6 +468,14 @@ def test_members_without_storage_do_not_outlive_a_restore(tmp_path: Path, goes_o
         model.write()
         correct_all(model)
         judge(model)
+
+
+def test_a_forced_pause_that_costs_the_quorum_advises_no_removal(tmp_path: Path) -> None:
+    with begin_story(3, tmp_path, WholeModel, units=2) as model:
+        _, agent = model.agents.values()
+        agent.machine.lacks_storage = True
+        assert not run_action(model, "pause", {"force": True}, agent)
+        assert "may need this data" in agent.status.message
 
 
 def test_a_paused_member_does_not_start_when_its_storage_is_back(tmp_path: Path) -> None:
