@@ -277,7 +277,11 @@ class World:
         self.index += 1
         log = (self.index, 1, [encode_standby(command)], False)
         self.machine.stranded = None
-        return self.machine.apply(*log)[0]  # type: ignore[arg-type]
+        result = self.machine.apply(*log)[0]  # type: ignore[arg-type]
+        if command.op == StandbyOp.COMPLETE and isinstance(result, tuple):
+            leases = self.machine.lessor.leases.values()  # these snapshots list none
+            assert all(lease.keys for lease in leases), "an old row brought its lease back"
+        return result
 
     def check(self) -> None:
         """What can be read was true once, as a whole."""

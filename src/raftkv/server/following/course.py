@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.changes.rows import Row, change_of, encode_rows, revision_of
+from etcdwire.changes.rows import Row, change_of, encode_rows, lease_of, revision_of
 from etcdwire.data_classes import frozen
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.auth.v2_state import is_v2_row
@@ -266,6 +266,8 @@ class Copy:
         self._size_bytes = 0
         self._count = 0
         self._leases: list[FollowedLease] = []
+        self._named: set[int] = set()
+        """Leases of rows. A row brings its lease into being, even one that ended long ago."""
         self._users: list[m.KeyValue] = []
         self._meta: dict[bytes, int] = {}
 
@@ -274,6 +276,7 @@ class Copy:
         assert table is Table.ROWS
         for key, row in rows:
             self._rows.append((int.from_bytes(key, "big"), row))
+            self._named.add(lease_of(row))
             self._size_bytes += len(row)
             if self._size_bytes >= limits.COMMAND_BYTES or len(self._rows) >= limits.COMMAND_ROWS:
                 self._flush()
@@ -303,6 +306,11 @@ class Copy:
         self._flush()
         for command in split_leases(self._leases, self._number, self._count):
             self._submit(command)
+        ended = sorted(self._named - {0, *(lease.ID for lease in self._leases)})
+        while len(ended) > limits.LEASES_PER_COMMAND:
+            some = [ended.pop() for _ in range(limits.LEASES_PER_COMMAND)]
+            ending = StandbyCommand(StandbyOp.ROWS, self._number, after=self._count, ended=some)
+            self._submit(encode_standby(ending))
         last = StandbyCommand(
             StandbyOp.COMPLETE,
             self._number,
@@ -310,6 +318,7 @@ class Copy:
             source_id=self._source_id,
             revision=self._meta.get(schema.META_REVISION, 0),
             compact_revision=self._meta.get(schema.META_COMPACT_REVISION, 0),
+            ended=ended,
             users=self._users,
         )
         self._submit(encode_standby(last))
