@@ -89,6 +89,11 @@ class Database:
     ) -> None:
         self._data.close()
 
+    @property
+    def has_commits(self) -> bool:
+        """Whether bbolt itself has written to it. Our writer leaves the transaction ids 0 and 1."""
+        return self._meta.transaction_id > 1
+
     def bucket_names(self) -> list[bytes]:
         """The top-level buckets."""
         return [element.key for element in self._walk(self._meta.root) if element.is_bucket]

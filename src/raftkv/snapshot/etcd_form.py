@@ -18,6 +18,9 @@
 
 All numbers are big-endian. etcd's deletions hold the key alone; ours also the revision.
 
+An etcd that was restored from our snapshot never reads our buckets, but has them in all its own
+snapshots. Their v2 is then that of a former cluster, and is not restored.
+
 ``etcdutl snapshot restore --bump-revision`` writes an empty row at the revision that it raises the
 store to. etcd takes it for one of the empty key, which no request can name, and so do we: ``HashKV``
 covers it.

@@ -98,7 +98,7 @@ def _replay(
             yield name, _replay_keys(database, continuation)
         elif name == form.LEASE:
             yield name, merge_leases(database, continuation)
-        else:
+        elif not (database.has_commits and name in (form.OWN_V2, form.OWN_V2_AUTH)):
             yield name, database.rows(name)
 
 

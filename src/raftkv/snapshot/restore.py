@@ -83,9 +83,12 @@ def import_file(
                 environment.append_rows(Table.ROWS, some)
                 tell(found.rows_count)
             _read_meta(database, found)
-            _write_sliced(environment, _v2_rows(database))
+            has_v2 = not database.has_commits  # see ``etcd_form``
+            if has_v2:
+                _write_sliced(environment, _v2_rows(database))
             _write_sliced(environment, _auth_rows(database))
-            _write_sliced(environment, _v2_auth_rows(database))
+            if has_v2:
+                _write_sliced(environment, _v2_auth_rows(database))
             leases = merge_leases(database, continuation)
             _write_sliced(environment, _lease_rows(leases, leased.values()))
             own = dict(database.rows(form.OWN))

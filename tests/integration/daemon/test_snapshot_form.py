@@ -7,12 +7,15 @@ import os
 import random
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from etcdwire import messages as m
+from etcdwire.changes.rows import Row
 from kvclient import Client
+from raftkv.snapshot.replay import write_replayed
 from tests.integration.daemon.test_restore import control, read_v2, run_control
 from tests.kit.servers import Cluster, Process, command_of, free_ports, is_healthy
 from tests.kit.waiting import wait_for
@@ -246,3 +249,42 @@ def test_one_flipped_bit_is_noticed(
     assert "Traceback" not in done.stderr
     assert "damaged" in done.stderr or "hash" in done.stderr
     assert not (tmp_path / "r" / "member").exists()
+
+
+class NoChanges:
+    """A ``Continuation`` that ends with its snapshot."""
+
+    def __init__(self) -> None:
+        self.leases: dict[int, int] = {}
+
+    def follow(self, *_: object) -> Iterator[Row]:
+        return iter(())
+
+
+@needs_etcd
+@pytest.mark.parametrize("is_replayed", [False, True])
+def test_v2_from_before_a_move_to_etcd_does_not_come_back(
+    ours: tuple[Path, dict[str, str], int], tmp_path: Path, is_replayed: bool
+) -> None:
+    there, theirs = tmp_path / "there", tmp_path / "theirs.db"
+    etcdctl("snapshot", "restore", str(ours[0]), "--data-dir", str(there), *RESTORED_AS)
+    process = start("etcd", there, [])
+    try:
+        etcdctl("--endpoints", process.client_url, "defrag")  # counts transactions anew
+        control("--endpoints", process.client_url, "snapshot", "save", str(theirs))
+    finally:
+        process.kill()
+    for source, has_v2 in ((ours[0], True), (theirs, False)):
+        back = tmp_path / f"from-{source.stem}"
+        path = back.with_suffix(".db") if is_replayed else source
+        if is_replayed:
+            write_replayed(source, path, NoChanges())
+        control("snapshot", "restore", str(path), "--data-dir", str(back), *RESTORED_AS)
+        process = start("raftkv", back, [])
+        try:
+            assert read_all(process.client_url) == ours[1]
+            for page, name in (("keys", b'"/dir"'), ("auth/roles", b'"r"')):
+                command = ["curl", "-sSf", f"{process.client_url}/v2/{page}"]
+                assert (name in subprocess.check_output(command, timeout=10)) == has_v2
+        finally:
+            process.kill()
