@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import argparse
-import contextlib
 import errno
 import sys
 import time
 from collections.abc import Sequence
 from itertools import pairwise, zip_longest
 from pathlib import Path
-from typing import Final, TextIO
+from typing import Final
 
 from etcdwire.changes.segments import Span
 from etcdwire.data_classes import changeable
@@ -74,7 +73,7 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         raise UsageError(f"--rev={arguments.rev} is negative")
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     raise_signals()
-    with contextlib.redirect_stderr(_LossyLog(sys.stderr)), connect(options) as client:
+    with connect(options) as client:
         collector = _begin(client, folder, arguments.rev)
         collector.age_s = age_s
 
@@ -90,24 +89,6 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         following.run()
         _say(f"Archived up to revision {collector.next_revision - 1}")
     raise Interrupted(signals[0])
-
-
-@changeable
-class _LossyLog:
-    """Standard error, whose failure ends nothing: it may be a terminal that was closed long ago, or a
-    file on the disk that is full.
-    """
-
-    stream: TextIO
-
-    def write(self, text: str) -> int:
-        with contextlib.suppress(OSError):
-            self.stream.write(text)
-        return len(text)
-
-    def flush(self) -> None:
-        with contextlib.suppress(OSError):
-            self.stream.flush()
 
 
 def _keep(folder: Path, name: str, data: bytes, signals: Sequence[int]) -> None:
