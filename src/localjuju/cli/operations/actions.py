@@ -27,6 +27,7 @@ EXEC_FLAGS = (
     switch("parallel"), option("execution-group"), switch("operator"), option("timeout"), switch("utc"),
 )  # fmt: skip
 DEFAULT_WAIT_SECONDS = 60.0
+EXEC_WAIT_SECONDS = 300.0  # juju: cmd/juju/action/exec.go
 AS_UBUNTU = (
     "setpriv", "--reuid=ubuntu", "--regid=ubuntu", "--init-groups", "env", "-i", "-C", "/home/ubuntu",
     "HOME=/home/ubuntu", "USER=ubuntu", "LOGNAME=ubuntu", f"PATH={PLAIN_PATH}",
@@ -165,7 +166,7 @@ def _wait_and_show(session: Session, args: Arguments, book: Book, operation: Ope
         session.err(f"Check task status with 'juju show-task {operation.tasks[0]}'\n")
         return 0
     tasks = [book.records.tasks[number] for number in operation.tasks]
-    seconds = _wait_seconds(args)
+    seconds = _wait_seconds(args, EXEC_WAIT_SECONDS if tasks[0].command else DEFAULT_WAIT_SECONDS)
     if not session.wait(book, lambda: all(task.is_done for task in tasks), seconds):
         session.err(f"ERROR timed out waiting for results from: {_unit_list(tasks)}\n")
         _show_results(session, args, [task for task in tasks if task.is_done])
@@ -177,10 +178,10 @@ def _unit_list(tasks: list[Task]) -> str:
     return ", ".join(f"unit {task.receiver}" for task in tasks if not task.is_done)
 
 
-def _wait_seconds(args: Arguments) -> float | None:
+def _wait_seconds(args: Arguments, default: float = DEFAULT_WAIT_SECONDS) -> float | None:
     text = args.text("wait") or args.text("max-wait") or args.text("timeout")
     if not text:
-        return DEFAULT_WAIT_SECONDS
+        return default
     seconds = parse_duration(text)
     if seconds is None:
         raise UsageError(f'invalid value "{text}" for option --wait: parse error')
