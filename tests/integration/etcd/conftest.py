@@ -67,9 +67,11 @@ def open_model(network: str = NETWORK, spaces: str = "") -> Iterator[jubilant.Ju
     model.add_model(name, config={"localjuju-network": network, "localjuju-spaces": spaces})
     try:
         yield model
-        print(model.debug_log(limit=400))
     finally:
-        model.destroy_model(name, destroy_storage=True, force=True)
+        try:
+            print(model.debug_log(limit=400))
+        finally:
+            model.destroy_model(name, destroy_storage=True, force=True)
 
 
 @pytest.fixture(scope="module")
