@@ -54,6 +54,10 @@ GATHERS_MAX: Final = 20
 NOT_HERE: Final = RequestError(Code.FAILED_PRECONDITION, LEADER_ONLY)
 
 OVERTAKEN: Final = RequestError(Code.ABORTED, "raftkv: another standby is taking over")
+LEASE_ENDING: Final = RequestError(
+    Code.FAILED_PRECONDITION,
+    "raftkv: the primary is still deleting the keys of an expired lease: try again in a moment",
+)
 
 
 def _header(host: Host) -> ResponseHeader:
@@ -205,9 +209,16 @@ def rehearse(host: Host, call: Call, data: bytes) -> None:
     confirm_rights(host, call, partial(host.switch_over, rehearsed, is_rehearsal=True))
 
 
+def _has_ending_lease(host: Host) -> bool:
+    """A successor would give it its full time again, with only the rest of its keys."""
+    return any(lease.is_ending for lease in host.machine.lessor.leases.values())
+
+
 def hand_over(host: Host, call: Call, data: bytes) -> None:
     """Take no more writes; what is answered here is all that there will be."""
     request = decode_request(HandOverRequest, data)
+    if host.machine.standby.phase == Phase.PRIMARY and _has_ending_lease(host):
+        raise LEASE_ENDING.copy()
 
     def answer(_: bytes) -> None:
         # Not the command's result: others of the same entry may have followed, also another standby's,
@@ -215,6 +226,10 @@ def hand_over(host: Host, call: Call, data: bytes) -> None:
         revision, state = host.machine.kv.revision, host.machine.standby
         if (state.other, state.source_id) != (request.successor, request.successor_id):
             call.fail(OVERTAKEN.copy())
+            return
+        if _has_ending_lease(host):  # it expired while the command was under way
+            refused = AlteredCall(call, lambda _: call.fail(LEASE_ENDING.copy()))
+            _propose(host, refused, StandbyCommand(StandbyOp.GO_ON, state.number))
             return
         call.ok(encode(HandOverResponse(_header(host), revision, state.number)))
 

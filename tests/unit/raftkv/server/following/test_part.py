@@ -22,7 +22,8 @@ from etcdwire.own_services import standby as sm
 from etcdwire.protobuf import encode
 from raftkv.api.host import Waiter
 from raftkv.auth.state import AuthOp
-from raftkv.replica.codecs.commands import CommandKind
+from raftkv.lease import limits
+from raftkv.replica.codecs.commands import CommandKind, encode_grant, encode_lease_expire
 from raftkv.replica.members.levels import FIRST_LEVEL, STANDBYS
 from raftkv.replica.state.standby import (
     Phase,
@@ -123,6 +124,29 @@ def test_of_two_standbys_that_take_over_at_once_one_is_refused() -> None:
     error = host.call("HandOver", sm.HandOverRequest("http://a", 2)).error
     assert error is not None
     assert "another standby is taking over" in error.message
+
+
+@pytest.mark.parametrize("expires", ["before", "meanwhile"])
+def test_a_primary_hands_over_no_half_of_an_expired_lease(expires: str) -> None:
+    host, request = Host(), sm.HandOverRequest("http://a", 2)
+    host.apply(encode_grant(7, 60))
+    for number in range(limits.KEYS_PER_REVISION + 1):
+        host.must("Put", PutRequest(b"%d" % number, lease=7), PutResponse)
+    expiry = encode_lease_expire(host.term, [7])
+
+    def propose_behind_expiry(command: bytes, waiter: Waiter) -> None:
+        del host.propose
+        host.apply(expiry)
+        host.propose(command, waiter)
+
+    if expires == "before":
+        host.apply(expiry)
+    else:
+        host.propose = propose_behind_expiry  # type: ignore[method-assign]
+    assert "expired lease" in str(host.call("HandOver", request).error)
+    assert host.machine.standby.phase == Phase.PRIMARY
+    host.apply(expiry)
+    assert host.call("HandOver", request).error is None
 
 
 def test_a_new_cluster_that_is_to_follow_takes_no_writes() -> None:
