@@ -84,6 +84,8 @@ class MemberSample(Message):
     """Revisions that were made, of both versions."""
     commit_wait_us: int = of(32, "int64")
     """How long rows had waited for a commit of the store at the end, while none ended."""
+    worker_lag_us: int = of(33, "int64")
+    """By how much the event loop of a worker process was late at most."""
 
 
 @changeable

@@ -108,7 +108,7 @@ DISK_FULL: Final = Cause(
 )
 NO_FILES: Final = Cause(
     2,
-    "{member} could not open more files, so new connections had to wait",
+    "{member} could not open more files, so new connections waited or were refused",
     "raise its limit (LimitNOFILE= of the service), or see raftkvctl top for who connects so often",
 )
 MEMORY: Final = Cause(
@@ -546,7 +546,7 @@ def _look(
         text = f"a commit of the store had not ended after {sample.commit_wait_us / 1e6:.0f} s"
         yield DISK_SLOW, "", text, sample.commit_wait_us
     if not found and not is_explained and sample.memory_waiting < MEMORY_WAITING:
-        yield from _look_at_lateness(sample)
+        yield from _look_at_lateness(sample, former)
 
 
 def _core_wait_us(sample: MemberSample) -> int:
@@ -562,20 +562,29 @@ def _lacks_core(sample: MemberSample) -> bool:
     return _core_wait_us(sample) >= max(sample.lag_us, LATE_US) / 2
 
 
-def _look_at_lateness(sample: MemberSample) -> Iterator[Found]:
+def _waited_us(sample: MemberSample, former: MemberSample | None) -> int:
+    """How late a member or its workers were. They may report a pause of all in the next sample."""
+    paused_us = former.lag_us if former is not None else 0
+    is_known = paused_us >= max(LATE_US, sample.worker_lag_us - 2 * UNSEEN_US)
+    return max(sample.lag_us, 0 if is_known else sample.worker_lag_us)
+
+
+def _look_at_lateness(sample: MemberSample, former: MemberSample | None) -> Iterator[Found]:
     """For want of another cause. Who is stopped needs no processor, and waits for none."""
-    late = f"requests waited up to {sample.lag_us / 1000:.0f} ms"
+    waited_us = _waited_us(sample, former)
     used_us = sample.cpu_own * sample.interval_ms + sample.collection_us
     if sample.lag_us >= STANDSTILL_US and sample.core_wait and used_us < sample.lag_us / 2:
         yield STOOD_STILL, "", f"it did nothing for {sample.lag_us / 1e6:.1f} s", sample.lag_us
-    elif sample.lag_us >= LATE_US:
-        yield UNCLEAR, "", late, sample.lag_us
+    elif waited_us >= LATE_US:
+        where = "" if sample.lag_us >= LATE_US else " in a worker process"
+        yield UNCLEAR, "", f"requests waited up to {waited_us / 1000:.0f} ms{where}", waited_us
 
 
 def _look_at_processor(
     sample: MemberSample, former: MemberSample | None, seconds: float
 ) -> Iterator[Found]:
-    late = f"requests waited up to {sample.lag_us / 1000:.0f} ms"
+    waited_us = _waited_us(sample, former)
+    late = f"requests waited up to {waited_us / 1000:.0f} ms"
     new_watchers = sample.watchers - (former.watchers if former is not None else 0)
     stolen_us = sample.cpu_stolen * sample.interval_ms
     is_stopped = sample.core_wait and sample.lag_us >= max(STANDSTILL_US, 2 * stolen_us)
@@ -584,7 +593,7 @@ def _look_at_processor(
     elif former is not None and new_watchers >= NEW_WATCHERS:
         yield WATCHES, "", f"{new_watchers} more than before; {late}", new_watchers
     elif sample.connections >= NEW_CONNECTIONS_PER_S * seconds and (
-        sample.cpu_own >= BUSY or sample.lag_us >= LATE_US / 4
+        sample.cpu_own >= BUSY or waited_us >= LATE_US / 4
     ):
         text = f"{sample.connections / seconds:.0f} a second; {late}"
         yield CONNECTIONS, "", text, sample.connections

@@ -125,6 +125,44 @@ def test_a_refused_certificate_is_named_at_a_long_address(tmp_path: Path, capsys
         cluster.kill()
 
 
+@pytest.mark.parametrize("workers", [0, 1])
+def test_clients_that_are_refused_to_spare_files_are_told(
+    workers: int, tmp_path: Path, capsys: Output
+) -> None:
+    with Cluster("raftkv", tmp_path, flags=[f"--workers={workers}"]) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        member.arguments[:0] = ["prlimit", "--nofile=400"]
+        cluster.start_members()
+        address = ("127.0.0.1", int(member.client_url.rpartition(":")[2]))
+        with ExitStack() as stack:
+            for _ in range(200):
+                stack.enter_context(socket.create_connection(address))
+            wait_for(lambda: "refused 127" in member.log.read_text(), 10, "some are refused")
+        cluster.wait_healthy()
+        wait_for(
+            lambda: any("files" in p["what"] for p in diagnose(cluster.endpoints, capsys, 600)),
+            4 * INTERVAL_S,
+            "the limit is named",
+        )
+
+
+def test_a_late_worker_is_noted(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster, cluster.client() as client:
+        (worker,) = cluster.members[0].workers()
+        os.kill(worker, signal.SIGSTOP)
+        try:
+            assert not is_healthy(cluster.endpoints[0])  # after two seconds
+        finally:
+            os.kill(worker, signal.SIGCONT)
+
+        def is_noted() -> bool:
+            answer = client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse)
+            return any(one.worker_lag_us > 1_000_000 for one in answer.samples)
+
+        wait_for(is_noted, 4 * INTERVAL_S, "a sample has it")
+
+
 def test_a_member_that_is_down_has_its_name(tmp_path: Path, capsys: Output) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         cluster.lead(cluster.members[0])

@@ -110,6 +110,9 @@ CASES = {
                               "m1 stood still"),
     "handshakes": ({"connections": 2000, "cpu_own": 980, "lag_us": 300_000, "core_wait": 300},
                    "clients opened very many connections to m1"),
+    "handshakes in workers": ({"connections": 2000, "worker_lag_us": 300_000, "core_wait": 2},
+                              "clients opened very many connections to m1"),
+    "late worker": ({"worker_lag_us": 4_000_000, "core_wait": 2}, "m1 was late, and it is unclear"),
     "no idea": ({"lag_us": 400_000, "cpu_own": 500, "cpu_waiting": 700, "core_wait": 2},
                 "m1 was late, and it is unclear why"),
     "core": ({"lag_us": 400_000, "cpu_own": 500, "core_wait": 80},
@@ -128,6 +131,14 @@ def test_the_cause_comes_first(name: str) -> None:
     lasts = 1 if name == "watches" else 4  # they are opened once
     assert first.ended_ms == first.began_ms + lasts * STEP_MS
     assert len(describe(first, str)) >= 3
+
+
+@pytest.mark.parametrize("reported", [10, 11])
+def test_a_pause_of_a_member_and_its_workers_is_one_problem(reported: int) -> None:
+    members = cluster(core_wait=2)
+    members[0].samples[10].lag_us = 6_000_000
+    members[0].samples[reported].worker_lag_us = 6_200_000
+    assert [one.title for one in find_problems(members)] == ["m1 stood still"]
 
 
 @pytest.mark.parametrize("lag_us", [2_000_000, 60_000])

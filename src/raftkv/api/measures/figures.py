@@ -189,6 +189,8 @@ class Figures:
     """The longest that the loop was busy with one turn since the figures were last read."""
     longest_lag_s: float = 0.0
     """By how much a tick came too late: what any other event had to wait."""
+    worker_lag_s: float = 0.0
+    """The same of worker processes, since the last sample."""
 
     def note_turn(self, seconds: float) -> None:
         """The loop was busy with one turn for so long."""

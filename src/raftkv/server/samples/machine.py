@@ -55,6 +55,13 @@ def read_counters(
     return MachineCounters(sum(ticks), stolen, cpu, disk, memory, _read_core_waits(threads))
 
 
+def pair_counters(
+    now: MachineCounters | None, before: MachineCounters | None
+) -> tuple[MachineCounters, MachineCounters]:
+    """Those at both ends of an interval. Nothing is known of it if one could not be read."""
+    return (now, before) if now and before else (MachineCounters(), MachineCounters())
+
+
 def _read(file: Path) -> str:
     """A file of the kernel; empty where it has none."""
     try:

@@ -20,11 +20,16 @@ from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
 from raftkv.replica.views import ReplicaViews
-from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
+from raftkv.server.samples.machine import (
+    MachineCounters,
+    NoFilesError,
+    pair_counters,
+    read_counters,
+)
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkv.server.samples.standstills import Standstills
 from raftkv.server.samples.times import RevisionTimes
-from raftkv.server.sockets.accepting import AcceptFigures
+from raftkv.server.sockets.connection import AcceptFigures
 
 TIMES_FILE: Final = "revision-times"
 INTERVAL_S: Final = 5.0
@@ -166,7 +171,7 @@ class Recorder:
             if self._ring is not None:
                 self._to_write.put(partial(self._ring.write, sample.ended_ms, pack(sample)))
             self._taken_s = now_s
-            self._lag_s = self._collection_s = 0.0
+            self._lag_s = self._collection_s = figures.worker_lag_s = 0.0
         self._due_s = time.monotonic() + LOOK_S
         self._host.call_later(LOOK_S, self._look)
 
@@ -185,7 +190,7 @@ class Recorder:
 
     def _take(self, now_s: float) -> MemberSample:
         host, figures = self._host, self._host.figures
-        former, counts = self._former, _Counts(host, self._former)
+        former, counts = self._former, _Counts(host)
         self._former = counts
         seconds = max(now_s - self._taken_s, 0.001)
         syncs = counts.syncs - former.syncs
@@ -194,7 +199,7 @@ class Recorder:
             ((n - former.calls.get(path, 0), path) for path, n in counts.calls.items()),
             reverse=True,
         )
-        machine, machine_before = counts.machine, former.machine
+        machine, machine_before = pair_counters(counts.machine, former.machine)
         ticks = max(machine.cpu_ticks - machine_before.cpu_ticks, 1)
 
         def share(us: int, us_before: int) -> int:
@@ -212,6 +217,7 @@ class Recorder:
             sync_mean_us=int((counts.sync_s - former.sync_s) / syncs * 1e6) if syncs else 0,
             sync_longest_us=_take_peak_us(figures.log_sync),
             lag_us=int(self._lag_s * 1e6),
+            worker_lag_us=int(figures.worker_lag_s * 1e6),
             collection_us=int(self._collection_s * 1e6),
             cpu_own=int((counts.cpu_s - former.cpu_s) / seconds * 1000),
             cpu_stolen=1000 * (machine.stolen_ticks - machine_before.stolen_ticks) // ticks,
@@ -284,7 +290,7 @@ def count_writes(host: Host) -> int:
 class _Counts:
     """What only grows, at one moment."""
 
-    def __init__(self, host: SampledHost, former: _Counts | None = None) -> None:
+    def __init__(self, host: SampledHost) -> None:
         figures = host.figures
         self.leader_changes = max(figures.leader_changes - 1, 0)  # the first leader is no change
         self.failed = figures.proposals_failed
@@ -299,8 +305,8 @@ class _Counts:
         self.compacted = host.machine.kv.compact_revision
         self.accepted = AcceptFigures.accepted
         self.delayed = AcceptFigures.delayed
+        self.machine: MachineCounters | None = None
         try:
             self.machine = read_counters()
         except NoFilesError:  # callers get none either
-            self.machine = former.machine if former is not None else MachineCounters()
             self.delayed += 1

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from raftkv.server.sockets.connection import CONNECTIONS_MAX
+from raftkv.server.sockets.connection import CONNECTIONS_MAX, AcceptFigures
 
 TLS_TIMEOUT_S: Final = 10.0
 """A connection that says nothing is gone after this; so is one that does not end its handshake."""
@@ -33,14 +33,6 @@ TLS_HANDSHAKE: Final = b"\x16"
 """With this byte, the type of its first record, TLS begins (RFC 8446, 5.1); no HTTP does."""
 _LACKING: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _LOG: Final = logging.getLogger("raftkv.connections")
-
-
-class AcceptFigures:
-    """Of all listening sockets of this process; they only grow."""
-
-    accepted = 0
-    delayed = 0
-    """Times that there was no file descriptor for a caller."""
 
 
 class Acceptor:

@@ -47,6 +47,14 @@ Plane = Callable[[HttpRequest, HttpReply], None]
 _LOG: Final = logging.getLogger("raftkv.connections")
 
 
+class AcceptFigures:
+    """Of all listening sockets of this process; they only grow."""
+
+    accepted = 0
+    delayed = 0
+    """Times that there was no file descriptor to spare for a caller, here or in a worker."""
+
+
 class Codec(Protocol):
     """One protocol on a connection."""
 
@@ -110,6 +118,7 @@ class Connections:
     def add(self, connection: Connection) -> bool:
         """Take a new connection; False when there are too many already."""
         if len(self.open) >= CONNECTIONS_MAX:
+            AcceptFigures.delayed += 1
             return False
         self.open.add(connection)
         if self._sweeper is None:

@@ -17,7 +17,7 @@ from raftkv.api.host import Host
 from raftkv.api.services import STREAMED
 from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.settings.config import Config
-from raftkv.server.sockets.connection import Plane
+from raftkv.server.sockets.connection import AcceptFigures, Plane
 from raftkv.server.sockets.listeners import Bound
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.workers import frames as f
@@ -218,9 +218,16 @@ class _Worker:
             figures = self._pool.host.figures
             figures.received_bytes += received
             figures.sent_bytes += sent
+        elif kind == f.STRAIN:
+            self._note_strain(*f.load_values(body))
         elif kind == f.READY:
             self.is_ready = True
             self._pool.hand_over_waiting()
+
+    def _note_strain(self, lag_s: float, refused: int) -> None:
+        figures = self._pool.host.figures
+        figures.worker_lag_s = max(figures.worker_lag_s, lag_s)
+        AcceptFigures.delayed += refused
 
     def _call_alone(self, connection: int, slot: int, request: int, message: bytes) -> None:
         carried = self.connections.get(connection)

@@ -11,6 +11,7 @@ import pickle
 import signal
 import socket
 import ssl
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -24,6 +25,7 @@ from raftkv.server.protocols.http2_codec import Http2Codec
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.accepting import Handshakes
 from raftkv.server.sockets.connection import (
+    AcceptFigures,
     Codec,
     Connection,
     Connections,
@@ -41,6 +43,9 @@ SILENT_INTERVALS_MAX: Final = 5
 """Seconds without a sign of life of the member, after which its clients should go elsewhere."""
 LOAD_INTERVAL_S: Final = 1.0
 HANDED_OVER_AT_ONCE: Final = 64
+LOOK_S: Final = 0.25
+"""So often a worker looks how late it is, as its member does."""
+USUAL_LAG_S: Final = 0.02
 _LOG: Final = logging.getLogger("raftkv.workers")
 
 
@@ -171,6 +176,7 @@ class _Worker:
         self._loop.add_reader(self._door, self._welcome)
         self._link.send(f.pack(f.READY, 0, 0, 0, 0))
         self._look_after()
+        self._report_strain(time.monotonic(), 0)
 
     def _load(self) -> tuple[ssl.SSLContext | None, Guard]:
         tls = self._settings.tls
@@ -215,6 +221,13 @@ class _Worker:
             self._reported = received, sent
             changes = received - before[0], sent - before[1]
             self._link.send(f.pack_values(f.TRAFFIC, 0, 0, *changes))
+
+    def _report_strain(self, due_s: float, reported: int) -> None:
+        """For the member's samples: it notices nothing of what keeps clients waiting here."""
+        now_s, refused = time.monotonic(), AcceptFigures.delayed
+        self._loop.call_later(LOOK_S, self._report_strain, now_s + LOOK_S, refused)
+        if now_s - due_s > USUAL_LAG_S or refused > reported:
+            self._link.send(f.pack_values(f.STRAIN, 0, 0, now_s - due_s, refused - reported))
 
     def _hold_clients(self, is_congested: bool) -> None:  # noqa: FBT001 - see ``Link``
         """The member is slow to read: so are we."""
@@ -266,6 +279,8 @@ class _Worker:
             if not listener:
                 self._loop.remove_reader(self._door)
                 return
+            if not descriptors:  # none was free, so the kernel has closed the connection
+                AcceptFigures.delayed += 1
             for descriptor in descriptors:
                 accepted = socket.socket(fileno=descriptor)
                 accepted.setblocking(False)

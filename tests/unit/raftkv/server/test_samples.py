@@ -11,7 +11,12 @@ import pytest
 
 from etcdwire import protobuf
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
-from raftkv.server.samples.machine import MachineCounters, NoFilesError, read_counters
+from raftkv.server.samples.machine import (
+    MachineCounters,
+    NoFilesError,
+    pair_counters,
+    read_counters,
+)
 from raftkv.server.samples.recorder import TROUBLE_CHARS, OpenSync, note_disks, shorten_trouble
 from raftkv.server.samples.ring import DAY_MS, SLOT_BYTES, SampleRing, pack, unpack
 from raftkv.server.samples.standstills import BEAT_S, Standstills
@@ -96,6 +101,12 @@ def test_a_process_without_descriptors_is_told_from_a_silent_kernel() -> None:
             read_counters()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, former)
+
+
+def test_waits_of_a_time_without_descriptors_count_for_no_later_interval() -> None:
+    known = MachineCounters(memory_waiting_us=10**9)
+    for now, before in (pair_counters(known, None), pair_counters(None, known)):
+        assert now == before
 
 
 @pytest.mark.parametrize("seed", range(10))
