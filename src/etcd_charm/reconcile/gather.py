@@ -217,8 +217,8 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         Retry: while Juju knows no address of this unit.
     """
     relation, bag, own = _read_bags(charm)
-    chosen = _choose_options(charm, bag or {}, machine)
     addresses = read_addresses(charm.model, own)
+    chosen = _choose_options(charm, bag or {}, machine, addresses)
     related, flaw = _read_answer(charm, _read_requests(charm), addresses.client)
     revoking = credentials.list_revoking(bag or {})
     issued, revoked = credentials.read_issued(charm, relation, revoking)
@@ -312,7 +312,7 @@ class _Options:
 
 
 def _choose_options(
-    charm: ops.CharmBase, bag: Mapping[str, str], machine: OptionsHere
+    charm: ops.CharmBase, bag: Mapping[str, str], machine: OptionsHere, addresses: Addresses
 ) -> _Options:
     """Return the present options, or beside a wrong one the last that were right.
 
@@ -321,28 +321,32 @@ def _choose_options(
     """
     claim = bags.decode_claim(bag)
     founded_with = claim.engine if claim else ""
-    present = _read_options(charm, charm.config, founded_with, machine)
+    present = _read_options(charm, charm.config, founded_with, machine, addresses)
     if present.is_usable:
         return present
     own, record = machine.load_options(), bags.decode_options(bag)
     is_own_newer = own.record == record
     candidates = (own.options, record) if is_own_newer else (record, own.options)
     for former in filter(None, candidates):
-        kept = _read_options(charm, former, founded_with, machine)
+        kept = _read_options(charm, former, founded_with, machine, addresses)
         if kept.is_usable:
             return replace(kept, problems=present.problems)
     return present
 
 
 def _read_options(
-    charm: ops.CharmBase, options: Mapping[str, Option], founded_with: str, machine: OptionsHere
+    charm: ops.CharmBase,
+    options: Mapping[str, Option],
+    founded_with: str,
+    machine: OptionsHere,
+    addresses: Addresses,
 ) -> _Options:
     settings, problems = load_settings(options)
     problems += check_engine(settings, founded_with)
     followed, flaws = read_followed(charm, settings, options)
     problems += flaws
     if not problems:
-        problems = machine.find_flaws(charm.unit.name, settings)
+        problems = machine.find_flaws(charm.unit.name, settings, addresses)
     return _Options(dict(options), settings, followed, problems, is_usable=not problems)
 
 

@@ -57,6 +57,7 @@ from etcd_charm.workload.engines import config_files, service, sync_times
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.install import is_complete
 from etcd_charm.workload.engines.interface import (
+    Addresses,
     ArchiveReport,
     Archiving,
     Engine,
@@ -141,11 +142,13 @@ class LocalWorkload(Workload):
             self.remove(former)
         occupancy.note_occupant(self._paths, unit)
 
-    def find_flaws(self, unit: str, settings: Settings) -> tuple[Problem, ...]:
+    def find_flaws(
+        self, unit: str, settings: Settings, addresses: Addresses
+    ) -> tuple[Problem, ...]:
         calendar = schedule.find_flaw(self._paths, unit, settings.snapshot_schedule)
         page = charm_metrics.read_port(self._paths)
         clash = moves.find_clash(self._memory.load(), settings)
-        return (*listeners.find_taken(settings, page), *clash, *calendar)
+        return (*listeners.find_taken(settings, addresses, page), *clash, *calendar)
 
     def watch_options(self, *, is_wanted: bool) -> None:
         seen = self._paths.options_seen

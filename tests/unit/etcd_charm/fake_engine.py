@@ -49,6 +49,7 @@ from etcd_charm.cluster.steps import (
     UpdateMember,
 )
 from etcd_charm.workload.engines.interface import (
+    Addresses,
     ArchiveReport,
     Archiving,
     Fingerprint,
@@ -231,7 +232,9 @@ class FakeEngine:
     def occupy(self, unit: str) -> None:
         assert not self.neighbour
 
-    def find_flaws(self, unit: str, settings: Settings) -> tuple[Problem, ...]:
+    def find_flaws(
+        self, unit: str, settings: Settings, addresses: Addresses
+    ) -> tuple[Problem, ...]:
         ports = {"port": settings.client_port, "management_port": settings.peer_port}
         return tuple(Problem(name, "taken") for name, p in ports.items() if p in self.taken_ports)
 

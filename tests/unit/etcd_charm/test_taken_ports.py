@@ -12,6 +12,7 @@ from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import RestartMember
+from etcd_charm.workload.engines.interface import Addresses
 from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.listeners import find_taken
@@ -25,6 +26,10 @@ HEAD = (
     "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout\n"
 )
 ENGINE_UID = 998
+ADDRESSES = Addresses(
+    "a", "b", peer_bind="fd00::1", client_bind="10.0.0.2", applications_bind="10.0.0.3"
+)
+BOUND = Settings(bind_to_all_interfaces=False)
 
 
 @pytest.fixture
@@ -55,23 +60,29 @@ def tables(tmp_path, monkeypatch):
         (("00000000:1F90", "0A", ENGINE_UID), Settings(client_port=8080), []),
         (("00000000:1F90", "01", 0), Settings(client_port=8080), []),
         (("0500000A:1F90", "0A", 0), Settings(client_port=8080), ["port"]),
-        (
-            ("0500000A:1F90", "0A", 0),
-            Settings(client_port=8080, bind_to_all_interfaces=False),
-            [],
-        ),
+        (("0500000A:094B", "0A", 0), BOUND, []),
+        (("0200000A:094B", "0A", 0), BOUND, ["port"]),
+        (("0300000A:094B", "0A", 0), BOUND, ["port"]),
+        (("0100007F:094B", "0A", 0), BOUND, ["port"]),
+        (("0100007F:094C", "0A", 0), BOUND, []),
+        (("0200000A:094C", "0A", 0), BOUND, []),
+        (("000000FD000000000000000001000000:094C", "0A", 0), BOUND, ["management_port"]),
+        (("00000000000000000000000000000000:094C", "0A", 0), BOUND, ["management_port"]),
+        (("0000000000000000FFFF00000100007F:094D", "0A", 0), Settings(), ["metrics-port"]),
+        (("0000000000000000FFFF000000000000:094D", "0A", 0), Settings(), ["metrics-port"]),
+        (("00000000000000000000000001000000:094D", "0A", 0), Settings(), []),
     ],
 )
 def test_a_port_counts_if_another_program_listens_where_the_engine_would(
     tables, row, settings, options
 ):
-    assert [found.option for found in find_taken(settings, 0, tables(row))] == options
+    assert [found.option for found in find_taken(settings, ADDRESSES, 0, tables(row))] == options
 
 
 def test_the_kernel_of_this_machine_is_understood():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         settings = Settings(metrics_port=listener.getsockname()[1])
-        assert [found.option for found in find_taken(settings, 0)] == ["metrics-port"]
+        assert [found.option for found in find_taken(settings, ADDRESSES, 0)] == ["metrics-port"]
 
 
 def test_a_member_keeps_its_port_where_the_new_one_is_taken(bench):

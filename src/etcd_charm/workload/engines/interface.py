@@ -436,7 +436,9 @@ class FollowedOptions:
 class OptionsHere(Protocol):
     """What a machine says about the charm's options."""
 
-    def find_flaws(self, unit: str, settings: Settings) -> tuple[Problem, ...]:
+    def find_flaws(
+        self, unit: str, settings: Settings, addresses: Addresses
+    ) -> tuple[Problem, ...]:
         """Return the options that this machine cannot follow, such as a port that is taken."""
 
     def load_options(self) -> FollowedOptions:
