@@ -133,6 +133,7 @@ def archive(tmp_path):
         (403, "AccessDenied", "allow this access key"),
         (404, "NoSuchBucket", "create it, or set the provider's option bucket"),
         (403, "QuotaExceeded", "make room there"),
+        (400, "AuthorizationHeaderMalformed", "check the provider's option region: no"),
         (400, "SomethingElse", "SomethingElse: no"),
     ],
 )

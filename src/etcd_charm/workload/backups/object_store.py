@@ -332,6 +332,8 @@ class ObjectStore(SnapshotStore):
             yield client
         except minio.S3Error as error:
             remedy = REMEDIES.get(error.code or "", f"{error.code}: {error.message}")
+            if error.code == "AuthorizationHeaderMalformed":
+                remedy = f"check the provider's option region: {error.message}"
             raise NeedsOperator(f"{place}: {remedy}") from error
         except (minio.InvalidResponseError, minio.ServerError, ValueError, ParseError) as error:
             raise NeedsOperator(f"{place}: {MISFIT}: {error}") from error
@@ -436,7 +438,7 @@ def _hash(stream: IO[bytes]) -> str:
 def find_region(pool: urllib3.PoolManager, bucket: Bucket) -> str | None:
     """Return the region of a bucket whose provider names none.
 
-    Only Amazon's store has to know it, and tells everybody: to ask for the bucket's location takes a
+    Most stores take any. Amazon's does not, and tells everybody: to ask for the bucket's location takes a
     right of its own (``s3:GetBucketLocation``), which a key for backups need not have.
     """
     host = urlsplit(bucket.endpoint).hostname or ""
