@@ -593,7 +593,7 @@ def _look_at_processor(
     elif former is not None and new_watchers >= NEW_WATCHERS:
         yield WATCHES, "", f"{new_watchers} more than before; {late}", new_watchers
     elif sample.connections >= NEW_CONNECTIONS_PER_S * seconds and (
-        sample.cpu_own >= BUSY or waited_us >= LATE_US / 4
+        sample.cpu_own + sample.core_wait >= BUSY or waited_us >= LATE_US / 4
     ):
         text = f"{sample.connections / seconds:.0f} a second; {late}"
         yield CONNECTIONS, "", text, sample.connections

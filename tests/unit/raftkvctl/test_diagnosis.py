@@ -110,6 +110,8 @@ CASES = {
                               "m1 stood still"),
     "handshakes": ({"connections": 2000, "cpu_own": 980, "lag_us": 300_000, "core_wait": 300},
                    "clients opened very many connections to m1"),
+    "handshakes on a shared core": ({"connections": 600, "cpu_own": 530, "core_wait": 450},
+                                    "clients opened very many connections to m1"),
     "handshakes in workers": ({"connections": 2000, "worker_lag_us": 300_000, "core_wait": 2},
                               "clients opened very many connections to m1"),
     "late worker": ({"worker_lag_us": 4_000_000, "core_wait": 2}, "m1 was late, and it is unclear"),
