@@ -23,6 +23,7 @@ from raftkv.log.wal import Wal
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Persist
+from raftkv.server.sockets.accepting import TLS_HANDSHAKE
 from raftkv.values import Entry, EntryKind, Index
 from tests.conformance.api.runner import Server
 from tests.kit.authority import Authority
@@ -208,6 +209,31 @@ def test_a_flood_that_takes_all_descriptors_is_told_once(tmp_path: Path) -> None
                 client.put(b"k", b"v")
         log = member.log.read_text()
         assert log.count("cannot accept on") == 1
+
+
+@pytest.mark.usefixtures("_many_descriptors")
+@pytest.mark.parametrize("is_tls_first", [False, True])
+def test_clients_of_several_listeners_leave_files_for_the_log(
+    is_tls_first: bool, tmp_path: Path
+) -> None:
+    certificate = Authority(tmp_path, "servers").issue("server")
+    with Cluster("raftkv", tmp_path, flags=["--workers=0"], certificate=certificate) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        member.arguments[:0] = ["prlimit", "--nofile=640"]
+        cluster.start_members()
+        beginnings = [(member.client_url, b"GET / HTTP/1.1"), (member.secure_url, TLS_HANDSHAKE)]
+        with cluster.client() as client, contextlib.ExitStack() as stack:
+            client.put(b"k", b"v")
+            for url, beginning in sorted(beginnings, reverse=is_tls_first):
+                address = ("127.0.0.1", int(url.rpartition(":")[2]))
+                for _ in range(380):
+                    with contextlib.suppress(ConnectionError):
+                        stack.enter_context(socket.create_connection(address)).sendall(beginning)
+                    client.status()  # the member has seen it
+            for _ in range(70):  # more than a file of the log holds
+                client.put(b"k", bytes(1 << 20))
+        cluster.wait_healthy()
 
 
 def test_compaction_gives_space_back_and_outlives_a_restart(tmp_path: Path) -> None:

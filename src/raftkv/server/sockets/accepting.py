@@ -12,13 +12,14 @@ import asyncio
 import errno
 import logging
 import math
+import os
 import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from raftkv.server.sockets.connection import CONNECTIONS_MAX, AcceptFigures
+from raftkv.server.sockets.connection import CLIENT_DESCRIPTORS_END, CONNECTIONS_MAX, AcceptFigures
 
 TLS_TIMEOUT_S: Final = 10.0
 """A connection that says nothing is gone after this; so is one that does not end its handshake."""
@@ -44,12 +45,14 @@ class Acceptor:
         listening: socket.socket,
         take: Callable[[socket.socket], None],
         make_room: Callable[[], bool] = lambda: False,
+        descriptors_end: int = CLIENT_DESCRIPTORS_END,
     ) -> None:
         """``make_room`` closes a connection that does not matter; whether there was one."""
         self._loop = loop
         self._listening = listening
         self._take = take
         self._make_room = make_room
+        self._descriptors_end = descriptors_end
         self._pause: asyncio.TimerHandle | None = None
         self._next_warning = -math.inf
         loop.add_reader(listening, self._accept)
@@ -63,6 +66,7 @@ class Acceptor:
     def _accept(self) -> None:
         for _ in range(ACCEPTS_PER_TURN):
             try:
+                self._demand_descriptor()
                 accepted, _ = self._listening.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
@@ -74,6 +78,13 @@ class Acceptor:
             AcceptFigures.accepted += 1
             accepted.setblocking(False)
             self._take(accepted)
+
+    def _demand_descriptor(self) -> None:
+        """Fail as ``accept`` does if the next free descriptor is one that this process keeps."""
+        descriptor = os.dup(self._listening.fileno())
+        os.close(descriptor)
+        if descriptor >= self._descriptors_end:
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
     def _wait_for_room(self, error: OSError) -> None:
         """No descriptor is left: the backlog keeps callers until there is one."""

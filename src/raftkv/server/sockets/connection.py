@@ -29,6 +29,12 @@ WRITE_ABORT_BYTES: Final = 256 << 20
 DESCRIPTORS_MAX: Final = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 1 << 20)
 CONNECTIONS_MAX: Final = max(DESCRIPTORS_MAX - 256, 64)
 """Clients' connections; the rest of the descriptors is for peers, files and what comes first."""
+CLIENT_DESCRIPTORS_END: Final = DESCRIPTORS_MAX - min(DESCRIPTORS_MAX // 4, 128)
+"""No client keeps a descriptor from this number on: a member that cannot open a file of its log stops.
+
+The kernel gives out the lowest free number, so this bounds all listeners and handshakes together.
+"""
+PEER_DESCRIPTORS_END: Final = (CLIENT_DESCRIPTORS_END + DESCRIPTORS_MAX) // 2
 SWEEP_EVERY_S: Final = 5.0
 SWEPT_AT_ONCE: Final = 1000
 CHECKED_AT_ONCE: Final = 100
@@ -115,9 +121,9 @@ class Connections:
         """Called when the last connection is gone."""
         self._sweeper: asyncio.TimerHandle | None = None
 
-    def add(self, connection: Connection) -> bool:
+    def add(self, connection: Connection, descriptor: int = 0) -> bool:
         """Take a new connection; False when there are too many already."""
-        if len(self.open) >= CONNECTIONS_MAX:
+        if len(self.open) >= CONNECTIONS_MAX or descriptor >= CLIENT_DESCRIPTORS_END:
             AcceptFigures.delayed += 1
             return False
         self.open.add(connection)
@@ -202,10 +208,9 @@ class Connection(asyncio.Protocol):
         transport = cast(asyncio.Transport, transport)  # uvloop has its own classes
         self._transport = transport
         transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES)
-        if not self._group.add(self):
-            _LOG.warning(
-                "refused %s: %d connections are open", address_of(transport), CONNECTIONS_MAX
-            )
+        wire = transport.get_extra_info("socket")
+        if not self._group.add(self, wire.fileno() if wire is not None else 0):
+            _LOG.warning("refused %s: too many connections are open", address_of(transport))
             transport.abort()
             return
         has_dropped = not self._first_authorities <= self._group.guard.authorities

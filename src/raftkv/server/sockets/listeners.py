@@ -15,6 +15,7 @@ from etcdwire.data_classes import frozen
 from raftkv.server.settings.config import Config, Url
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.accepting import Acceptor, Handshakes
+from raftkv.server.sockets.connection import CLIENT_DESCRIPTORS_END, PEER_DESCRIPTORS_END
 
 BACKLOG: Final = 1024
 PROBE_EVERY_S: Final = 30
@@ -92,7 +93,8 @@ class Listener:
         plain = self._plain_factory if self.bound.plain_url else None
         name = listening.getsockname()
         self._handshakes = shaking = Handshakes(loop, name, self._factory, context, plain)
-        return Acceptor(loop, listening, shaking.take, shaking.drop_oldest)
+        end = PEER_DESCRIPTORS_END if self.plane == "peer" else CLIENT_DESCRIPTORS_END
+        return Acceptor(loop, listening, shaking.take, shaking.drop_oldest, end)
 
     def close(self) -> None:
         """No new connections."""
