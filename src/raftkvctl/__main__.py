@@ -21,7 +21,7 @@ from kvclient import KvClientError, LoginError, tls  # noqa: E402
 from kvclient.archive import ArchiveError  # noqa: E402
 from raftkvctl import grammar, options, printing  # noqa: E402
 from raftkvctl.grammar import EXIT_BAD_ARGUMENTS, EXIT_ERROR  # noqa: E402
-from raftkvctl.lossy_stream import make_lossy  # noqa: E402
+from raftkvctl.streams import guard_streams  # noqa: E402
 from raftkvctl.v2.errors import V2CommandError  # noqa: E402
 
 EXIT_BAD_CONNECTION = 2
@@ -37,8 +37,7 @@ def main() -> None:
     if IS_PROGRAM:
         gc.freeze()
         gc.enable()
-        if isinstance(sys.stderr, io.TextIOWrapper):
-            sys.stderr = make_lossy(sys.stderr)
+        guard_streams()
     if isinstance(sys.stdout, io.TextIOWrapper):  # as etcdctl, whatever the locale says
         sys.stdout.reconfigure(encoding="utf-8", errors="surrogateescape")
     tls.SETTINGS.update(ca="--cacert", cert="--cert and --key")

@@ -155,6 +155,17 @@ def test_a_reader_that_has_had_enough_is_no_error() -> None:
     assert (done.returncode, done.stderr) == (141, b"")
 
 
+@pytest.mark.parametrize(
+    ("typed", "code"), [("get 2>&-", 128), ("get 2>/dev/full", 128), ("completion bash >&-", 0)]
+)
+def test_a_closed_stream_changes_neither_the_code_nor_the_other_stream(
+    typed: str, code: int
+) -> None:
+    command = ["sh", "-c", f'"$0" -m raftkvctl {typed}', sys.executable]
+    done = subprocess.run(command, capture_output=True, timeout=30, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (code, b"", b"")
+
+
 def test_a_table_is_utf_8_in_every_locale() -> None:
     words = ["endpoint", "health", "-w", "table"]
     words += ["--endpoints", "127.0.0.1:1", "--command-timeout", "100ms"]

@@ -1,0 +1,43 @@
+"""The program's standard streams: one that is missing ends no command, nor does a failed message.
+
+Standard error may be a terminal that was closed long ago, or a file on a full disk. ``archive``,
+``make-mirror`` and whoever holds a lock or a lease must outlive a notice that cannot be written.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import sys
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
+
+class _LossyFile(io.FileIO):
+    """A file descriptor that drops what it cannot write."""
+
+    def write(self, data: ReadableBuffer) -> int:
+        """Write; what is dropped counts as written."""
+        size = memoryview(data).nbytes
+        with contextlib.suppress(OSError):
+            return super().write(data) or size
+        return size
+
+
+def guard_streams() -> None:
+    """Put the null device in the place of a closed stream, and let standard error never fail."""
+    sys.stdout = sys.stdout or _open_null()
+    errors = sys.stderr
+    sys.stderr = _open_lossy(errors.fileno(), errors.encoding) if errors else _open_null()
+
+
+def _open_null() -> io.TextIOWrapper:
+    return _open_lossy(os.open(os.devnull, os.O_WRONLY), "utf-8")
+
+
+def _open_lossy(descriptor: int, encoding: str) -> io.TextIOWrapper:
+    file = io.BufferedWriter(_LossyFile(descriptor, "w", closefd=False))
+    return io.TextIOWrapper(file, encoding, "backslashreplace", line_buffering=True)
