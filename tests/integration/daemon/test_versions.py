@@ -10,6 +10,7 @@ from __future__ import annotations
 import tarfile
 from pathlib import Path
 
+from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from kvclient import Client
 from raftkv.replica.members.levels import USUAL_LEVEL
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports
@@ -101,6 +102,24 @@ def test_the_first_release_is_upgraded_and_taken_back(tmp_path: Path) -> None:
         for member in (first, third):
             upgrade(cluster, member)
         write_and_compare(cluster, values)
+
+
+def list_sample_times(cluster: Cluster) -> set[int]:
+    with cluster.client() as client:
+        answer = client.call(SAMPLES_PATH, SamplesRequest(0, 1 << 62), SamplesResponse)
+    return {sample.ended_ms for sample in answer.samples}
+
+
+def test_samples_outlive_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
+    released = unpack("daemon-47ef7f0.tar.xz", tmp_path / "released")
+    times: set[int] = set()
+    with Cluster("raftkv", tmp_path, sources=released) as cluster:
+        for sources in (SOURCES, released):
+            wait_for(lambda: list_sample_times(cluster) - times, 20, "this version has sampled")
+            times.update(list_sample_times(cluster))
+            upgrade(cluster, cluster.members[0], sources)
+            assert times <= list_sample_times(cluster)
+            times.update(list_sample_times(cluster))
 
 
 def join(cluster: Cluster, name: str, sources: str) -> Process:
