@@ -292,7 +292,10 @@ class Reconciler:
         wanted = juju.describe_wanted()
         prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
         is_silent = self._charm.model.juju_version >= SILENT_RESETS
-        self._workload.watch_options(is_wanted=juju.is_leader and is_silent)
+        has_changed = juju.options != self._workload.load_options().options
+        self._workload.watch_options(
+            is_wanted=juju.is_leader and is_silent, has_changed=has_changed
+        )
         facts = self.observe(juju, prepared)
         plan = decide(facts)
         report = self._carry_out(juju, prepared, facts, plan)

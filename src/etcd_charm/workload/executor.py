@@ -150,11 +150,11 @@ class LocalWorkload(Workload):
         clash = moves.find_clash(self._memory.load(), settings)
         return (*listeners.find_taken(settings, addresses, page), *clash, *calendar)
 
-    def watch_options(self, *, is_wanted: bool) -> None:
+    def watch_options(self, *, is_wanted: bool, has_changed: bool = False) -> None:
         seen = self._paths.options_seen
         if not is_wanted:
             seen.unlink(missing_ok=True)
-        elif not seen.is_file():
+        elif has_changed or not seen.is_file():
             host.write_file(seen, "", mode=0o644)
 
     def load_options(self) -> FollowedOptions:

@@ -306,7 +306,8 @@ class WholeModel(Machines):
                 agent.due.append("config_changed")
         else:
             for agent in self.agents.values():
-                if agent.machine.watches_options:
+                if agent.machine.watches_options and agent.machine.options_seen != self.options:
+                    agent.machine.options_seen = dict(self.options)
                     self._wake(agent, NOTICE_S)
 
     def _lead(self, name: UnitName) -> None:

@@ -197,6 +197,7 @@ class FakeEngine:
         """Ports that other programs of the machine have."""
         self.options = FollowedOptions()
         self.watches_options = False
+        self.options_seen: object = None
         self.looks_count = 0
         self.doors = False
         """Whether this machine remembers where other members are."""
@@ -238,8 +239,10 @@ class FakeEngine:
         ports = {"port": settings.client_port, "management_port": settings.peer_port}
         return tuple(Problem(name, "taken") for name, p in ports.items() if p in self.taken_ports)
 
-    def watch_options(self, *, is_wanted: bool) -> None:
+    def watch_options(self, *, is_wanted: bool, has_changed: bool = False) -> None:
         self.watches_options = is_wanted
+        if has_changed or not is_wanted:
+            self.options_seen = None
 
     def load_options(self) -> FollowedOptions:
         return self.options

@@ -516,6 +516,11 @@ def test_options_that_change_without_a_hook_are_noticed_by_the_unit_that_leads(
             machine.watch_options(is_wanted=True)
             wait_for(lambda: count_lines(told) == 3, 10, "a change while another unit led")
             assert count_lines(juju.with_suffix(".asked")) > asked
+            wait_for(paths.options_seen.read_text, 10, "the watch remembers")
+            machine.watch_options(is_wanted=True, has_changed=True)
+            wait_for(
+                lambda: count_lines(told) == 4, 10, "a change and its reset between two looks"
+            )
         finally:
             os.killpg(watch.pid, signal.SIGKILL)
 

@@ -153,3 +153,14 @@ def test_the_unit_that_leads_looks_at_the_options_where_juju_is_silent(bench, ve
     b.context.juju_version = version
     b.run(b.context.on.update_status(), change(state, leader=leads))
     assert b.engine.watches_options == (leads and version.startswith("4"))
+
+
+@pytest.mark.parametrize(("config", "seen"), [({}, "auto"), ({"quota": "4G"}, None)])
+def test_the_watch_forgets_options_that_a_hook_has_replaced(bench, config, seen):
+    """A reset may bring them back before the watch looks again."""
+    b = bench()
+    state = b.found()
+    b.context.juju_version = "4.0.15"
+    b.engine.options_seen = "auto"
+    b.run(b.context.on.config_changed(), change(state, config=config))
+    assert b.engine.options_seen == seen

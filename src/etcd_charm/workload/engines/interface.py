@@ -451,8 +451,12 @@ class Workload(OptionsHere, Protocol):
     def save_options(self, followed: FollowedOptions) -> None:
         """Remember options that this machine follows."""
 
-    def watch_options(self, *, is_wanted: bool) -> None:
-        """Notice from now on that options change without a hook, or leave it to another unit."""
+    def watch_options(self, *, is_wanted: bool, has_changed: bool = False) -> None:
+        """Notice from now on that options change without a hook, or leave it to another unit.
+
+        ``has_changed``: this hook follows new options. The watch then forgets what it saw last, because
+        they may return to that before it looks again.
+        """
 
     def find_neighbour(self, unit: str) -> str:
         """Return the other unit whose etcd this machine has; empty if a unit may touch it."""
