@@ -23,12 +23,14 @@ from raftkv.log.wal import Wal
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Persist
+from raftkv.server.join import fetch_members
+from raftkv.server.peers.links import MAGIC
 from raftkv.server.sockets.accepting import TLS_HANDSHAKE
 from raftkv.values import Entry, EntryKind, Index
 from tests.conformance.api.runner import Server
 from tests.kit.authority import Authority
 from tests.kit.odd_encodings import hide_nesting
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
 SILENT_CLIENTS = 10_000 if os.environ.get("RAFTKV_LONG") else 1000
@@ -234,6 +236,49 @@ def test_clients_of_several_listeners_leave_files_for_the_log(
             for _ in range(70):  # more than a file of the log holds
                 client.put(b"k", bytes(1 << 20))
         cluster.wait_healthy()
+
+
+@pytest.mark.usefixtures("_many_descriptors")
+@pytest.mark.parametrize("beginning", [b"", MAGIC])
+def test_callers_of_the_peer_port_leave_files_for_the_log(
+    beginning: bytes, tmp_path: Path
+) -> None:
+    with Cluster("raftkv", tmp_path) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        member.arguments[:0] = ["prlimit", "--nofile=400"]
+        cluster.start_members()
+        address = ("127.0.0.1", int(member.peer_url.rpartition(":")[2]))
+        with cluster.client() as client, contextlib.ExitStack() as stack:
+            for _ in range(400):
+                client.status()
+                with contextlib.suppress(ConnectionError):
+                    stack.enter_context(socket.create_connection(address)).sendall(beginning)
+            for _ in range(70):  # more than a file of the log holds
+                client.put(b"k", bytes(1 << 20))
+        cluster.wait_healthy()
+
+
+@pytest.mark.usefixtures("_many_descriptors")
+def test_a_member_that_is_full_of_clients_answers_on_its_other_ports(tmp_path: Path) -> None:
+    """A member that starts asks for ``/members`` to learn whether its disk is an old copy."""
+    authority = Authority(tmp_path, "servers")
+    metrics_url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    flags = ["--workers=0", f"--listen-metrics-urls={metrics_url}"]
+    with Cluster("raftkv", tmp_path, flags=flags, certificate=authority.issue("s")) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        member.arguments[:0] = ["prlimit", "--nofile=640"]
+        cluster.start_members()
+        with cluster.client() as client, contextlib.ExitStack() as stack:
+            for url, beginning in (member.secure_url, TLS_HANDSHAKE), (member.client_url, b"GET "):
+                address = ("127.0.0.1", int(url.rpartition(":")[2]))
+                for _ in range(300):
+                    client.status()
+                    with contextlib.suppress(ConnectionError):
+                        stack.enter_context(socket.create_connection(address)).sendall(beginning)
+            assert fetch_members(member.peer_url, None, 10).cluster_id
+            assert is_healthy(metrics_url)
 
 
 def test_compaction_gives_space_back_and_outlives_a_restart(tmp_path: Path) -> None:

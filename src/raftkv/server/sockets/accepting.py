@@ -19,7 +19,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from raftkv.server.sockets.connection import CLIENT_DESCRIPTORS_END, CONNECTIONS_MAX, AcceptFigures
+from raftkv.server.sockets.connection import (
+    CLIENT_DESCRIPTORS_END,
+    CONNECTIONS_MAX,
+    AcceptFigures,
+    address_of,
+    note_refusal,
+)
 
 TLS_TIMEOUT_S: Final = 10.0
 """A connection that says nothing is gone after this; so is one that does not end its handshake."""
@@ -66,7 +72,7 @@ class Acceptor:
     def _accept(self) -> None:
         for _ in range(ACCEPTS_PER_TURN):
             try:
-                self._demand_descriptor()
+                _demand_descriptor(self._listening, self._descriptors_end)
                 accepted, _ = self._listening.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
@@ -78,13 +84,6 @@ class Acceptor:
             AcceptFigures.accepted += 1
             accepted.setblocking(False)
             self._take(accepted)
-
-    def _demand_descriptor(self) -> None:
-        """Fail as ``accept`` does if the next free descriptor is one that this process keeps."""
-        descriptor = os.dup(self._listening.fileno())
-        os.close(descriptor)
-        if descriptor >= self._descriptors_end:
-            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
     def _wait_for_room(self, error: OSError) -> None:
         """No descriptor is left: the backlog keeps callers until there is one."""
@@ -100,6 +99,31 @@ class Acceptor:
         )
 
 
+def _demand_descriptor(listening: socket.socket, descriptors_end: int) -> None:
+    """Fail as ``accept`` does if the next free descriptor is one that this process keeps."""
+    descriptor = os.dup(listening.fileno())
+    os.close(descriptor)
+    if descriptor >= descriptors_end:
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+
+def serve_or_refuse(
+    listening: socket.socket, descriptors_end: int, factory: Callable[[], asyncio.Protocol]
+) -> asyncio.Protocol:
+    """The protocol for a connection that the event loop has accepted, without an ``Acceptor``."""
+    try:
+        _demand_descriptor(listening, descriptors_end)
+    except OSError:
+        return _Refused()
+    return factory()
+
+
+class _Refused(asyncio.Protocol):
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        note_refusal(address_of(transport))
+        transport.close()
+
+
 class Handshakes:
     """Makes connections of accepted sockets, with a context that may be replaced at any time."""
 
@@ -108,12 +132,12 @@ class Handshakes:
         loop: asyncio.AbstractEventLoop,
         name: object,
         factory: Callable[[], asyncio.Protocol],
-        context: ssl.SSLContext,
+        context: ssl.SSLContext | None,
         plain_factory: Callable[[], asyncio.Protocol] | None = None,
     ) -> None:
         """``plain_factory`` serves those whose first byte begins no TLS; without it all have to."""
         self.context = context
-        """For the handshakes from now on."""
+        """For the handshakes from now on; None on an address without TLS."""
         self._loop = loop
         self._name = name
         """Of the address, for the log."""
@@ -181,6 +205,9 @@ class Handshakes:
     async def _shake_hands(self, speaking: socket.socket) -> None:
         # What fails here is the caller's doing, and reported to it by an alert (see ``tls``).
         with suppress(OSError):  # which ssl.SSLError and a connection's end are
+            if self.context is None:
+                await self._loop.connect_accepted_socket(self._factory, speaking)
+                return
             if self._plain_factory and not _begins_tls(speaking):
                 await self._loop.connect_accepted_socket(self._plain_factory, speaking)
                 return

@@ -35,6 +35,7 @@ CLIENT_DESCRIPTORS_END: Final = DESCRIPTORS_MAX - min(DESCRIPTORS_MAX // 4, 128)
 The kernel gives out the lowest free number, so this bounds all listeners and handshakes together.
 """
 PEER_DESCRIPTORS_END: Final = (CLIENT_DESCRIPTORS_END + DESCRIPTORS_MAX) // 2
+METRICS_DESCRIPTORS_END: Final = (3 * CLIENT_DESCRIPTORS_END + PEER_DESCRIPTORS_END) // 4
 SWEEP_EVERY_S: Final = 5.0
 SWEPT_AT_ONCE: Final = 1000
 CHECKED_AT_ONCE: Final = 100
@@ -121,10 +122,9 @@ class Connections:
         """Called when the last connection is gone."""
         self._sweeper: asyncio.TimerHandle | None = None
 
-    def add(self, connection: Connection, descriptor: int = 0) -> bool:
+    def add(self, connection: Connection) -> bool:
         """Take a new connection; False when there are too many already."""
-        if len(self.open) >= CONNECTIONS_MAX or descriptor >= CLIENT_DESCRIPTORS_END:
-            AcceptFigures.delayed += 1
+        if len(self.open) >= CONNECTIONS_MAX:
             return False
         self.open.add(connection)
         if self._sweeper is None:
@@ -208,9 +208,8 @@ class Connection(asyncio.Protocol):
         transport = cast(asyncio.Transport, transport)  # uvloop has its own classes
         self._transport = transport
         transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES)
-        wire = transport.get_extra_info("socket")
-        if not self._group.add(self, wire.fileno() if wire is not None else 0):
-            _LOG.warning("refused %s: too many connections are open", address_of(transport))
+        if not self._group.add(self):
+            note_refusal(address_of(transport))
             transport.abort()
             return
         has_dropped = not self._first_authorities <= self._group.guard.authorities
@@ -498,6 +497,12 @@ def use_all_descriptors() -> None:
     """Raise the limit of descriptors as far as this process may: a shell's 1024 are few clients."""
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS_MAX, hard))
+
+
+def note_refusal(caller: str) -> None:
+    """Count and log a connection that is closed to spare its descriptor."""
+    AcceptFigures.delayed += 1
+    _LOG.warning("refused %s: too many connections are open", caller)
 
 
 def address_of(transport: asyncio.BaseTransport) -> str:

@@ -8,18 +8,24 @@ import socket
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
 from raftkv.server.settings.config import Config, Url
 from raftkv.server.settings.flags import ConfigError
-from raftkv.server.sockets.accepting import Acceptor, Handshakes
-from raftkv.server.sockets.connection import CLIENT_DESCRIPTORS_END, PEER_DESCRIPTORS_END
+from raftkv.server.sockets.accepting import Acceptor, Handshakes, serve_or_refuse
+from raftkv.server.sockets.connection import (
+    CLIENT_DESCRIPTORS_END,
+    METRICS_DESCRIPTORS_END,
+    PEER_DESCRIPTORS_END,
+)
 
 BACKLOG: Final = 1024
 PROBE_EVERY_S: Final = 30
 """etcd's: a client whose host is gone without a word is let go after some minutes."""
+_DESCRIPTORS_ENDS: Final = {"peer": PEER_DESCRIPTORS_END, "metrics": METRICS_DESCRIPTORS_END}
 _EVERYWHERE: Final = frozenset({"0.0.0.0", "::"})
 _LOG: Final = logging.getLogger("raftkv")
 
@@ -73,7 +79,7 @@ class Listener:
 
     def use(self, context: ssl.SSLContext | None) -> None:
         """Go on with this context; who is connected stays."""
-        if self._handshakes is not None and context is not None:
+        if self._handshakes is not None and context is not None and self.bound.url.is_tls:
             self._handshakes.context = context
 
     async def _start(self, context: ssl.SSLContext | None) -> asyncio.Server | Acceptor:
@@ -81,11 +87,14 @@ class Listener:
         if self.pass_on is not None:
             listening.listen(BACKLOG)
             return Acceptor(loop, listening, self.pass_on)
-        if context is None:
+        end = _DESCRIPTORS_ENDS.get(self.plane, CLIENT_DESCRIPTORS_END)
+        # Only ``Handshakes`` closes callers of the peer port that say nothing.
+        if context is None and self.plane != "peer":
+            factory = partial(serve_or_refuse, listening, end, self._factory)
             create = loop.create_unix_server if self.bound.url.socket_path else loop.create_server
             own = listening.dup()
             try:
-                return await create(self._factory, sock=own, backlog=BACKLOG)
+                return await create(factory, sock=own, backlog=BACKLOG)
             except OSError:
                 own.close()
                 raise
@@ -93,7 +102,6 @@ class Listener:
         plain = self._plain_factory if self.bound.plain_url else None
         name = listening.getsockname()
         self._handshakes = shaking = Handshakes(loop, name, self._factory, context, plain)
-        end = PEER_DESCRIPTORS_END if self.plane == "peer" else CLIENT_DESCRIPTORS_END
         return Acceptor(loop, listening, shaking.take, shaking.drop_oldest, end)
 
     def close(self) -> None:

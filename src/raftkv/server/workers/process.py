@@ -25,10 +25,12 @@ from raftkv.server.protocols.http2_codec import Http2Codec
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.accepting import Handshakes
 from raftkv.server.sockets.connection import (
+    CLIENT_DESCRIPTORS_END,
     AcceptFigures,
     Codec,
     Connection,
     Connections,
+    note_refusal,
     use_all_descriptors,
 )
 from raftkv.server.sockets.outbox import Outbox
@@ -282,6 +284,10 @@ class _Worker:
             if not descriptors:  # none was free, so the kernel has closed the connection
                 AcceptFigures.delayed += 1
             for descriptor in descriptors:
+                if descriptor >= CLIENT_DESCRIPTORS_END:  # the rest is for certificate files
+                    note_refusal("a client")
+                    os.close(descriptor)
+                    continue
                 accepted = socket.socket(fileno=descriptor)
                 accepted.setblocking(False)
                 self._listeners[listener[0]](accepted)
