@@ -86,6 +86,8 @@ class MemberSample(Message):
     """How long rows had waited for a commit of the store at the end, while none ended."""
     worker_lag_us: int = of(33, "int64")
     """By how much the event loop of a worker process was late at most."""
+    workers_lost: int = of(34, "int64")
+    """Worker processes that ended, or could not be started."""
 
 
 @changeable

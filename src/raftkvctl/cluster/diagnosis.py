@@ -127,6 +127,7 @@ CLOCK_WRONG: Final = Cause(
 RESTART: Final = Cause(
     5, "{member} was restarted", "see its log (journalctl) for the reason, if it was not you"
 )
+WORKER_LOST: Final = Cause(5, "a worker process of {member} ended", RESTART.remedy)
 UNREACHABLE: Final = Cause(
     6, "{member} could not reach {other}", "start {other}, or check the network to it"
 )
@@ -517,6 +518,8 @@ def _look(
         yield CORRUPT, "", "writes were refused", 1
     if sample.connections_delayed:
         yield NO_FILES, "", "its limit of open files was reached", sample.connections_delayed
+    if sample.workers_lost:
+        yield WORKER_LOST, "", "any clients that it served lost their connections", 1
     if sample.is_disk_full:
         yield DISK_FULL, "", "writes were refused", 1
     if sample.memory_waiting >= MEMORY_WAITING:
@@ -598,9 +601,9 @@ def _look_at_processor(
         text = f"{sample.connections / seconds:.0f} a second; {late}"
         yield CONNECTIONS, "", text, sample.connections
     elif sample.cpu_own >= BUSY or _reads_in_bulk(sample, seconds):
-        calls = ", ".join(f"{one.calls / seconds:.0f} {one.method}" for one in sample.calls[:2])
+        calls = "".join(f"{one.calls / seconds:.0f} {one.method}, " for one in sample.calls[:2])
         sent = f"{sample.sent_bytes / seconds / 1e6:.0f} MB sent"
-        yield CLIENTS, "", f"per second: {calls}, {sent}; {late}", sample.cpu_own
+        yield CLIENTS, "", f"per second: {calls}{sent}; {late}", sample.cpu_own
     elif _lacks_core(sample) and sample.lag_us >= LATE_US / 4:
         missing = sample.core_wait or sample.cpu_waiting
         share = f"a core was missing {missing / 10:.0f} % of the time"

@@ -163,6 +163,18 @@ def test_a_late_worker_is_noted(tmp_path: Path) -> None:
         wait_for(is_noted, 4 * INTERVAL_S, "a sample has it")
 
 
+def test_a_killed_worker_is_told(tmp_path: Path, capsys: Output) -> None:
+    with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster:
+        (worker,) = cluster.members[0].workers()
+        os.kill(worker, signal.SIGKILL)
+        cluster.wait_healthy()
+        wait_for(
+            lambda: any("worker" in p["what"] for p in diagnose(cluster.endpoints, capsys, 600)),
+            4 * INTERVAL_S,
+            "its end is named",
+        )
+
+
 def test_a_member_that_is_down_has_its_name(tmp_path: Path, capsys: Output) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         cluster.lead(cluster.members[0])
@@ -374,15 +386,23 @@ def few_files(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator
 
 @contextmanager
 def handshakes(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
-    """Clients that make a new TLS connection for each request."""
+    """Clients that make a new TLS connection for each request.
+
+    They and the member go before other work: a fifth of a core makes too few handshakes for a storm.
+    """
     del directory
-    port = int(cluster.members[leader].secure_url.rpartition(":")[2])
+    member = cluster.members[leader]
+    assert member.process is not None
+    port = int(member.secure_url.rpartition(":")[2])
     caller = (
         "import socket, ssl\nc = ssl._create_unverified_context()\n"
         f"while True: c.wrap_socket(socket.create_connection(('127.0.0.1', {port}))).close()"
     )
     callers = [subprocess.Popen([sys.executable, "-c", caller]) for _ in range(HOGS)]
     try:
+        with suppress(PermissionError):
+            for pid in (member.process.pid, *member.workers(), *(one.pid for one in callers)):
+                os.setpriority(os.PRIO_PROCESS, pid, -10)
         yield
     finally:
         for one in callers:

@@ -115,6 +115,7 @@ CASES = {
     "handshakes in workers": ({"connections": 2000, "worker_lag_us": 300_000, "core_wait": 2},
                               "clients opened very many connections to m1"),
     "late worker": ({"worker_lag_us": 4_000_000, "core_wait": 2}, "m1 was late, and it is unclear"),
+    "lost worker": ({"workers_lost": 1}, "a worker process of m1 ended"),
     "no idea": ({"lag_us": 400_000, "cpu_own": 500, "cpu_waiting": 700, "core_wait": 2},
                 "m1 was late, and it is unclear why"),
     "core": ({"lag_us": 400_000, "cpu_own": 500, "core_wait": 80},
@@ -133,6 +134,11 @@ def test_the_cause_comes_first(name: str) -> None:
     lasts = 1 if name == "watches" else 4  # they are opened once
     assert first.ended_ms == first.began_ms + lasts * STEP_MS
     assert len(describe(first, str)) >= 3
+
+
+def test_a_busy_member_may_have_no_calls_of_version_3() -> None:
+    (problem,) = find_problems(cluster(cpu_own=990, sent_bytes=10_000_000))
+    assert problem.evidence.startswith("per second: 2 MB sent;")
 
 
 @pytest.mark.parametrize("reported", [10, 11])

@@ -191,6 +191,7 @@ class Figures:
     """By how much a tick came too late: what any other event had to wait."""
     worker_lag_s: float = 0.0
     """The same of worker processes, since the last sample."""
+    workers_lost: int = 0
 
     def note_turn(self, seconds: float) -> None:
         """The loop was busy with one turn for so long."""

@@ -218,6 +218,7 @@ class Recorder:
             sync_longest_us=_take_peak_us(figures.log_sync),
             lag_us=int(self._lag_s * 1e6),
             worker_lag_us=int(figures.worker_lag_s * 1e6),
+            workers_lost=counts.workers_lost - former.workers_lost,
             collection_us=int(self._collection_s * 1e6),
             cpu_own=int((counts.cpu_s - former.cpu_s) / seconds * 1000),
             cpu_stolen=1000 * (machine.stolen_ticks - machine_before.stolen_ticks) // ticks,
@@ -303,6 +304,7 @@ class _Counts:
         self.calls = {path: counter.started for path, counter in figures.methods.items()}
         self.clock_offset_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
         self.compacted = host.machine.kv.compact_revision
+        self.workers_lost = figures.workers_lost
         self.accepted = AcceptFigures.accepted
         self.delayed = AcceptFigures.delayed
         self.machine: MachineCounters | None = None

@@ -123,6 +123,7 @@ class Workers:
         """A worker ended; its clients connect again."""
         self._all.remove(worker)
         if not self.is_stopping:
+            self.host.figures.workers_lost += 1
             _LOG.warning("a worker process ended (%s): starting another one", reason)
             self.loop.call_later(RESTART_PAUSE_S, self._start_one)
 
