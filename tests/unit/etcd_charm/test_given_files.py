@@ -137,6 +137,14 @@ def test_a_restore_wants_room_for_the_archive_before_anything_stops(tmp_path, mo
     snapshots.demand_backup_room(data, tmp_path / "not-made-yet")
 
 
+def test_a_restore_tries_to_write_to_its_folder_before_anything_stops(tmp_path):
+    (tmp_path / "link").symlink_to("not-mounted/backups")
+    with pytest.raises(NeedsOperator, match="link takes no files"):
+        snapshots.demand_backup_room(tmp_path / "data", tmp_path / "link")
+    snapshots.demand_backup_room(tmp_path / "data", tmp_path / "new")
+    assert not list((tmp_path / "new").iterdir())
+
+
 def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path):
     """Between the check and the swap the other members have to stop."""
     machine.fill()

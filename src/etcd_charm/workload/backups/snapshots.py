@@ -85,7 +85,7 @@ def demand_backup_room(data: Path, target: Path) -> None:
     """Refuse a folder that may not take the archive of a data directory.
 
     Raises:
-        NeedsOperator: says how much room there is.
+        NeedsOperator: says how much room there is, or why no file can be written there.
     """
     present = next(path for path in (target, *target.parents) if path.is_dir())
     files = [path.stat() for path in data.rglob("*") if path.is_file()] if data.is_dir() else []
@@ -98,6 +98,15 @@ def demand_backup_room(data: Path, target: Path) -> None:
             f"{present} has {free >> 20} MiB free, and the archive of the present data may need "
             f"{needed >> 20} MiB: name another folder with target=, or use skip-backup=true"
         )
+    probe = target / f".probe-{socket.gethostname()}"
+    try:
+        write_for_login_user(probe, Path.touch)
+        probe.unlink()
+    except OSError as error:
+        raise NeedsOperator(
+            f"{target} takes no files ({error.strerror}): name another folder with target=, or use "
+            "skip-backup=true"
+        ) from error
 
 
 def pack_snapshot(
