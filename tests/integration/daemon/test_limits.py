@@ -279,6 +279,7 @@ def test_a_member_that_is_full_of_clients_answers_on_its_other_ports(tmp_path: P
                         stack.enter_context(socket.create_connection(address)).sendall(beginning)
             assert fetch_members(member.peer_url, None, 10).cluster_id
             assert is_healthy(metrics_url)
+        assert member.log.read_text().count("too many connections") < 10, "not a line for each"
 
 
 def test_compaction_gives_space_back_and_outlives_a_restart(tmp_path: Path) -> None:

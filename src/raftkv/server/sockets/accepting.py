@@ -22,6 +22,7 @@ from typing import Final
 from raftkv.server.sockets.connection import (
     CLIENT_DESCRIPTORS_END,
     CONNECTIONS_MAX,
+    WARNING_INTERVAL_S,
     AcceptFigures,
     address_of,
     note_refusal,
@@ -34,8 +35,6 @@ SILENT_MAX: Final = CONNECTIONS_MAX // 2
 ACCEPTS_PER_TURN: Final = 64
 """The loop has other things to do than to welcome a flood."""
 NO_DESCRIPTORS_PAUSE_S: Final = 0.5
-WARNING_INTERVAL_S: Final = 10.0
-"""A flood says so once in a while, not once for each of its connections."""
 TLS_HANDSHAKE: Final = b"\x16"
 """With this byte, the type of its first record, TLS begins (RFC 8446, 5.1); no HTTP does."""
 _LACKING: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})

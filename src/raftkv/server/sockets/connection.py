@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import resource
 import ssl
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, cast
@@ -36,6 +38,8 @@ The kernel gives out the lowest free number, so this bounds all listeners and ha
 """
 PEER_DESCRIPTORS_END: Final = (CLIENT_DESCRIPTORS_END + DESCRIPTORS_MAX) // 2
 METRICS_DESCRIPTORS_END: Final = (3 * CLIENT_DESCRIPTORS_END + PEER_DESCRIPTORS_END) // 4
+WARNING_INTERVAL_S: Final = 10.0
+"""A flood says so once in a while, not once for each of its connections."""
 SWEEP_EVERY_S: Final = 5.0
 SWEPT_AT_ONCE: Final = 1000
 CHECKED_AT_ONCE: Final = 100
@@ -60,6 +64,7 @@ class AcceptFigures:
     accepted = 0
     delayed = 0
     """Times that there was no file descriptor to spare for a caller, here or in a worker."""
+    next_warning_s = -math.inf
 
 
 class Codec(Protocol):
@@ -502,7 +507,9 @@ def use_all_descriptors() -> None:
 def note_refusal(caller: str) -> None:
     """Count and log a connection that is closed to spare its descriptor."""
     AcceptFigures.delayed += 1
-    _LOG.warning("refused %s: too many connections are open", caller)
+    if time.monotonic() >= AcceptFigures.next_warning_s:
+        AcceptFigures.next_warning_s = time.monotonic() + WARNING_INTERVAL_S
+        _LOG.warning("refused %s: too many connections are open", caller)
 
 
 def address_of(transport: asyncio.BaseTransport) -> str:
