@@ -71,7 +71,7 @@ class Progress:
         """The same, or why changes may still come but no promotion works: the primary answers no
         more, or what no watch tells does not arrive.
         """
-        if self.problem or self._is_silent(now_s):
+        if self.problem or (self.silence and self._is_silent(now_s)):
             return self.problem or self.silence
         is_lasting = self._neglect and now_s - self._neglected_at_s > NEGLECT_S
         return NEGLECTED.format(self._neglect) if is_lasting else ""

@@ -337,3 +337,18 @@ def test_a_long_look_brings_no_past_problem_back() -> None:
     assert progress.find_problem(101.0) == "connection refused"
     progress.note(102.0, 5)
     assert not progress.find_problem(110.0)
+
+
+@pytest.mark.parametrize("attempt_s", [1, 3, 4, 30])
+def test_a_problem_shows_until_an_attempt_succeeds(attempt_s: int) -> None:
+    progress = Progress(now_s=100.0)
+    began_s = 100
+    for now_s in range(110, 200):
+        if now_s - began_s >= attempt_s:
+            progress.note_rest(began_s, "timed out")
+            progress.silence, began_s = "timed out", now_s
+            progress.note(began_s, 5)
+        if began_s > 100:
+            assert "timed out" in progress.find_problem(now_s + 0.5)
+    progress.note_rest(began_s, "")
+    assert not progress.find_problem(200.0)
