@@ -10,9 +10,12 @@ import pytest
 from etcdwire import messages as m
 from kvclient import Client, KvClientError, RequestError
 from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
+from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_standby_of_lost_primary import wait_told
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.switchboard import Switchboard
+from tests.kit.waiting import wait_for
 
 QUOTA_BYTES = 1 << 20
 MARK = make_mark(1, ["http://standby:2379"], 1)
@@ -59,6 +62,22 @@ def test_a_switch_that_is_given_up_leaves_no_alarm(primary: Cluster) -> None:
         StoppedEtcd(client, MARK).go_on()
         assert not client.alarm_list()
         assert client.put("a", "2")
+
+
+def test_a_standby_names_the_way_out_of_a_lost_one_s_promotion(
+    primary: Cluster, tmp_path: Path
+) -> None:
+    with (
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby") as standby,
+        standby.client() as client,
+    ):
+        wait_equal(client, source)
+        stopped = StoppedEtcd(source, MARK)
+        wait_told(client, "alarm disarm")
+        assert standby_command(standby, "promote") == 1
+        stopped.go_on()
+        wait_for(lambda: not standby_command(standby, "promote"), 30, "it takes over")
 
 
 def test_a_damaged_etcd_stays_stopped(primary: Cluster) -> None:

@@ -39,7 +39,8 @@ GUARD_KIND: Final = "NOSPACE"
 _NEEDS_GUARD: Final = re.compile(r"3\.[0-5]\.")
 _ALARM: Final = b"/etcdserverpb.Maintenance/Alarm"
 _WAS_ON: Final = (
-    "its alarm CORRUPT was on before: another cluster took over, or its data is damaged"
+    "its alarm CORRUPT was on before: another standby took over or is trying to, or its data is "
+    "damaged"
 )
 
 

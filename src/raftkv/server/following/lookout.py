@@ -55,6 +55,11 @@ LEASES_PER_LOOK: Final = 500
 HANDING_OVER: Final = "handing-over"
 GIVEN_UP: Final = "a promotion was not completed: the primary takes writes again"
 RETIRED: Final = "the primary has retired, {} took over: follow that one"
+MARKED: Final = (
+    "the primary has retired for another standby, unless that one's promotion fails: follow it if it takes "
+    "writes. Only if it was lost before that, let the primary go on with `etcdctl alarm disarm`"
+)
+"""An etcd has the same alarm during a promotion and after it."""
 NO_SUCCESSOR: Final = (
     "the primary has retired, and names no successor: follow the cluster that took over; if there is none, "
     "`standby promote --force` lets this one take over"
@@ -366,7 +371,7 @@ class Lookout(threading.Thread):
             _LOG.warning(GIVEN_UP)
         others = [alarm for alarm in alarms if alarm.kind == etcd_stop.KIND and alarm not in ours]
         if any(is_stop_mark(stop.member_id) for stop in others):
-            self._progress.retirement = RETIRED.format("another cluster")
+            self._progress.retirement = MARKED
         else:
             self._progress.retirement = DAMAGED if others else ""
 
