@@ -371,17 +371,20 @@ def frozen(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[No
 @contextmanager
 def few_files(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
     del directory
-    process = cluster.members[leader].process
-    assert process is not None
-    former = resource.prlimit(process.pid, resource.RLIMIT_NOFILE)
-    used = len(list(Path(f"/proc/{process.pid}/fd").iterdir()))
-    resource.prlimit(process.pid, resource.RLIMIT_NOFILE, (used + 2, former[1]))
+    member = cluster.members[leader]
+    assert member.process is not None
+    carriers = member.workers() or [member.process.pid]
+    former = resource.prlimit(member.process.pid, resource.RLIMIT_NOFILE)
+    for pid in carriers:
+        used = len(list(Path(f"/proc/{pid}/fd").iterdir()))
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (used + 2, former[1]))
     address = ("127.0.0.1", int(cluster.endpoints[leader].rpartition(":")[2]))
     with ExitStack() as stack:
-        for _ in range(10):
+        for _ in range(10 * len(carriers)):
             stack.enter_context(socket.create_connection(address, timeout=10))
         yield
-    resource.prlimit(process.pid, resource.RLIMIT_NOFILE, former)
+    for pid in carriers:
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, former)
 
 
 @contextmanager
