@@ -39,9 +39,10 @@ PROMOTED = (
     "follow another cluster, deploy a new application"
 )
 FENCED = (
-    "takes no writes: a standby took over; remove this. The action alarm-disarm would let both take "
-    "writes"
+    "takes no writes: a standby took over, or tried to. If it takes writes, remove this; run "
+    "alarm-disarm only if it is lost"
 )
+"""etcd has the same alarm during a promotion and after it."""
 CUT_OFF = "cut off or far behind"
 NEXT_UNIT = {2: "a third", 4: "a fifth", 6: "a seventh"}
 VOTERS_LOST = "the units of all voting members are gone, and their data with them: run restore"

@@ -223,7 +223,7 @@ def is_fence(alarm: Alarm) -> bool:
 
 def _describe_alarm(alarm: Alarm, names: Mapping[int, str]) -> str:
     if is_stop_mark(alarm.member_id) and alarm.member_id not in names:
-        return f"{alarm.kind} by a standby that took over: no data is damaged"
+        return f"{alarm.kind} by the promotion of a standby: no data is damaged"
     return f"{alarm.kind} at {names.get(alarm.member_id) or f'{alarm.member_id:x}'}"
 
 

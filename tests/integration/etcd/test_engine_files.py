@@ -306,7 +306,7 @@ def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: S
     assert view is not None
     assert view.is_fenced
     kinds = {
-        alarm.removesuffix(" by a standby that took over: no data is damaged")
+        alarm.removesuffix(" by the promotion of a standby: no data is damaged")
         for alarm in view.alarms
     }
     assert kinds - {"NOSPACE"} == {"CORRUPT"}

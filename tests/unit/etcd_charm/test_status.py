@@ -236,7 +236,9 @@ def test_an_etcd_that_was_taken_over_says_so_and_warns_of_alarm_disarm():
     known = dataclasses.replace(known, view=fenced)
     for report in (describe(known, decide(known)), describe_app(known, decide(known))):
         assert report.level is Level.BLOCKED
-        assert report.message.startswith("takes no writes: a standby took over")
+        assert report.message.startswith("takes no writes: a standby took over, or tried to")
+        assert "If it takes writes, remove this" in report.message
+        assert report.message.endswith("alarm-disarm only if it is lost")
 
 
 def test_a_learner_says_how_far_it_is():
