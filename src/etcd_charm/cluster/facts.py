@@ -395,6 +395,11 @@ class ClusterView:
     """Client URLs of lost members at which another cluster answers."""
 
     @property
+    def is_being_filled(self) -> bool:
+        """Whether this is a standby without a whole copy: it tells readers to try again later."""
+        return self.standby is not None and self.standby.phase == "copying"
+
+    @property
     def voters(self) -> tuple[MemberView, ...]:
         """The members that count for the quorum."""
         return tuple(member for member in self.members if not member.is_learner)

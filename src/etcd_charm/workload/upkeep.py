@@ -69,8 +69,9 @@ class Upkeep(Maintenance):
                         client.lease_revoke(lease.lease_id)
 
     def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
-        # A read that is told to try again later does so for all its time: it gets the short one.
-        wanted = revision or self._ask(urls, ask_revision, CALL_TIMEOUT_S)
+        # A call that is told to try again later does so for all its time: a short one goes first.
+        present = self._ask(urls, ask_revision, CALL_TIMEOUT_S)
+        wanted = revision or present
         assert isinstance(wanted, int)
 
         def ask(client: Client) -> None:
@@ -148,6 +149,7 @@ class Upkeep(Maintenance):
         return RETRY_NOTICE.sub("", text).rstrip("\n")
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
+        self.read_revision(url)  # a short call goes first, as in `compact`
 
         def ask(client: Client) -> Fingerprint:
             answer = client.hash_kv(revision)

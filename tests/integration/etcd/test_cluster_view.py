@@ -148,7 +148,7 @@ def test_a_diagnosis_names_each_member_that_gave_no_record(tmp_path: Path) -> No
     assert not any("--command-timeout" in line for line in lines), "the action has no such flag"
 
 
-def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(
+def test_no_slow_call_waits_for_a_standby_to_be_filled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No hook runs meanwhile, not even the one that would bring the right credentials."""
@@ -158,8 +158,11 @@ def test_a_compaction_does_not_wait_for_a_standby_to_be_filled(
     flags = ("--follow", f"http://127.0.0.1:{free_ports(1)[0]}")
     with Cluster("raftkv", tmp_path, flags=flags) as cluster:
         began_s = time.monotonic()
-        with pytest.raises(Retry, match="being filled"):
-            care.compact(cluster.endpoints, 0, physical=False)
+        for revision in (0, 1):
+            with pytest.raises(Retry, match="being filled"):
+                care.compact(cluster.endpoints, revision, physical=False)
+            with pytest.raises(Retry, match="being filled"):
+                care.hash_data(cluster.endpoints[0], revision)
         assert time.monotonic() - began_s < 10
 
 

@@ -353,6 +353,21 @@ def test_the_other_units_hear_of_a_promotion_at_once(bench, monkeypatch):
     assert peer_bag(b.run(b.context.on.action("promote"), state)) != peer_bag(state)
 
 
+def make_standby(b, phase):
+    view = replace(b.engine.cluster.view(), standby=StandbyView(phase, "https://a:1"))
+    b.engine.look = lambda *_: view
+
+
+@pytest.mark.parametrize(
+    "action", ["snapshot", "compact", "check-consistency", "generate-client-certificates"]
+)
+def test_a_standby_that_is_being_filled_refuses_what_needs_its_data(bench, action):
+    b, state = with_three(bench)
+    make_standby(b, "copying")
+    with pytest.raises(testing.ActionFailed, match="still being filled"):
+        run_action(b, action, state)
+
+
 def test_diagnose_asks_for_a_time_or_a_moment(bench):
     b = bench()
     state = b.found()

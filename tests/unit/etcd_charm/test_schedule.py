@@ -17,7 +17,7 @@ from etcd_charm.workload.machine import host
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import FakeEngine
 from tests.unit.etcd_charm.test_event_matrix import three
-from tests.unit.etcd_charm.test_operations import silence
+from tests.unit.etcd_charm.test_operations import make_standby, silence
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_workload_files import note_commands, paths
 
@@ -47,6 +47,19 @@ def test_a_scheduled_snapshot_is_started_and_compared(bench):
     assert record["problem"] == ""
     assert ("keep", "scheduled", 7) in b.engine.cared, "old ones go"
     assert re.search(r"verified snapshot \d+ s ago$", state.app_status.message)
+
+
+def test_a_standby_takes_its_snapshot_once_it_is_filled(bench):
+    b = bench()
+    state = change(b.found(), config={"snapshot-schedule": "daily"})
+    b.engine.find_scheduled = lambda *_: 0
+    make_standby(b, "copying")
+    state = b.run(b.context.on.update_status(), fire(b, state))
+    assert "snapshot" not in app_bag(state)
+    assert ("snapshot", "etcd/0", True) not in b.engine.cared
+    make_standby(b, "following")
+    b.run(b.context.on.update_status(), state)
+    assert ("snapshot", "etcd/0", True) in b.engine.cared
 
 
 def test_data_that_differs_is_said(bench):

@@ -89,6 +89,16 @@ def demand_view(facts: Facts) -> ClusterView:
     return facts.view
 
 
+def demand_filled(facts: Facts) -> None:
+    """Refuse what needs the keys or the users of a standby that has only a part of them.
+
+    Raises:
+        Retry: it is being filled.
+    """
+    if facts.view is not None and facts.view.is_being_filled:
+        raise Retry("this standby is still being filled: see juju status")
+
+
 def find_member(view: ClusterView, text: str) -> MemberView:
     """Return a member by its name, its unit's name or its id.
 

@@ -22,6 +22,7 @@ from etcd_charm.reconcile.actions.context import (
     HOME,
     ActionContext,
     ActionRefused,
+    demand_filled,
     demand_view,
     limit_lines,
     list_urls,
@@ -93,6 +94,7 @@ class CredentialActions:
             )
         if wanted is None or facts.view is None:
             raise ActionRefused("no member answers: run this again when the cluster is healthy")
+        demand_filled(facts)
         name, role = self._read_user(event, {grant.user for grant in juju.grants})
         if name in juju.revoking:
             raise ActionRefused(

@@ -13,6 +13,7 @@ from etcd_charm.reconcile.actions.context import (
     HOME,
     ActionContext,
     ActionRefused,
+    demand_filled,
     demand_view,
     find_member,
     format_size,
@@ -52,6 +53,7 @@ class MaintenanceActions:
     def _compact(self, event: ops.ActionEvent) -> None:
         revision = read_revision(event)
         _, facts = self.context.observe()
+        demand_filled(facts)
         urls = list_urls(demand_view(facts))
         physical = bool(event.params.get("physical", False))
         revision = self.context.workload.maintenance.compact(urls, revision, physical=physical)
@@ -100,6 +102,7 @@ class MaintenanceActions:
         """Compare a hash over the data of all members at one revision."""
         _, facts = self.context.observe()
         view = demand_view(facts)
+        demand_filled(facts)
         silent = [name_of(m) for m in view.members if not m.is_reachable]
         if silent:
             raise ActionRefused(f"{', '.join(silent)} does not answer, so not all can be compared")

@@ -28,6 +28,7 @@ from etcd_charm.reconcile.actions.context import (
     HOME,
     ActionContext,
     ActionRefused,
+    demand_filled,
     format_size,
     hash_at,
     limit_lines,
@@ -112,6 +113,7 @@ class SnapshotActions:
         if not facts.engine.is_running or facts.member is None:
             raise ActionRefused("this unit has no running member")
         _demand_voter(facts)
+        demand_filled(facts)
         target = read_target(event, SNAPSHOT_FOLDER)
         written, place = self._save(facts, target)
         if _is_cut_off(facts):
@@ -166,6 +168,7 @@ class SnapshotActions:
         if facts.engine.is_running and _is_cut_off(facts):
             raise Retry("this member has no quorum")
         _demand_voter(facts)
+        demand_filled(facts)
         bag = self.context.lead(juju)
         made_at = int(time.time())
         try:

@@ -114,7 +114,7 @@ def catch_up(workload: Workload, facts: Facts) -> None:
         return
     if facts.view is None or not facts.view.has_quorum or facts.restore or facts.rebuild:
         return
-    if _is_snapshot_owed(workload, facts):
+    if not facts.view.is_being_filled and _is_snapshot_owed(workload, facts):
         workload.start_scheduled(facts.unit)
 
 
