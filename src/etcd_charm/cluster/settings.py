@@ -49,7 +49,7 @@ ETCD_RETENTION_S_MAX: Final = (2**63 - 1) // 10**9
 ETCD_RETENTION_MAX: Final = 2**63 - 1
 """The same for revisions."""
 _ZONE: Final = re.compile(r"[^\s,]([^\n,]{0,98}[^\s,])?")
-_CALENDAR: Final = re.compile(r"[A-Za-z0-9*:./, ~+-]{1,80}")
+_CALENDAR: Final = re.compile(r"[A-Za-z0-9*:./, ~+_-]{1,80}")
 """What systemd's calendar events are made of; systemd itself judges them."""
 _SIZE_UNITS: Final = {"": 1, "K": 1024, "M": 1024**2, "G": 1024**3}
 

@@ -98,3 +98,8 @@ def test_names_for_certificates_know_the_unit():
         "b.c",
         "etcd-3.example.org",
     )
+
+
+@pytest.mark.parametrize("zone", ["America/New_York", "America/Port-au-Prince", "Etc/GMT+5"])
+def test_a_schedule_may_name_any_time_zone(zone):
+    assert not load_settings({"snapshot-schedule": f"*-*-* 03:00 {zone}"})[1]
