@@ -356,3 +356,10 @@ def test_a_folder_that_is_not_there_hides_no_snapshot_of_the_bucket(bench):
     listed = act(b, state, "list-snapshots", target="/srv/backups")
     assert listed["warning"] == "there is no folder /srv/backups"
     assert snapshot_id in listed["output"]
+
+
+def test_a_wrong_bucket_hides_no_snapshot_of_the_unit(bench):
+    b, state = related(bench, {**ANSWER, **KEYS, "endpoint": "ftp://x"})
+    with pytest.raises(testing.ActionFailed, match=r"the list is incomplete: .*ftp://x"):
+        act(b, state, "list-snapshots")
+    assert b.context.action_results["count"] == "1"

@@ -235,13 +235,18 @@ class SnapshotActions:
         lines = [
             f"{entry.path} {format_size(entry.size_bytes)} {entry.made_at}" for entry in found
         ]
-        store = self._open_store()
-        lines += [
-            f"id={entry.path} {format_size(entry.size_bytes)} {entry.made_at}"
-            for entry in (store.list_snapshots() if store else ())
-        ]
-        past = self._past.describe()
-        event.set_results({"count": str(len(lines)), "output": limit_lines(lines), **past})
+        past: dict[str, str] = {}
+        try:
+            store = self._open_store()
+            lines += [
+                f"id={entry.path} {format_size(entry.size_bytes)} {entry.made_at}"
+                for entry in (store.list_snapshots() if store else ())
+            ]
+            past = self._past.describe()
+        except NeedsOperator as need:
+            raise ActionRefused(f"the list is incomplete: {need}") from need
+        finally:
+            event.set_results({"count": str(len(lines)), "output": limit_lines(lines), **past})
 
     def _verify_snapshot(self, event: ops.ActionEvent) -> None:
         """Start a throw-away member on a snapshot: it has to serve."""
