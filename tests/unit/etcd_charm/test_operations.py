@@ -368,6 +368,16 @@ def test_a_standby_that_is_being_filled_refuses_what_needs_its_data(bench, actio
         run_action(b, action, state)
 
 
+def test_a_standby_warns_of_a_certificate_whose_user_it_lacks(bench):
+    b, state = with_three(bench)
+    make_standby(b, "following")
+    state = b.run(b.context.on.update_status(), state)
+    b.engine.present = ["bob"]
+    assert "warning" not in run_action(b, "generate-client-certificates", state, cn="bob")
+    results = run_action(b, "generate-client-certificates", state, cn="carl")
+    assert "may refuse carl until the action promote" in results["warning"]
+
+
 def test_diagnose_asks_for_a_time_or_a_moment(bench):
     b = bench()
     state = b.found()

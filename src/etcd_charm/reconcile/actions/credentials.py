@@ -40,6 +40,10 @@ ARCHIVE = "etcd_client_credentials.tar.gz"
 OPERATOR = "operator"
 """Common name of the certificates that the action hands out."""
 UNLIMITED = "the role {role} limits nothing while the option {option} is false: every client may do anything"
+NO_USER_YET = (
+    "a standby has only the users of its primary, so members may refuse {name} until the action promote. "
+    "That makes the user, with the role {role} if there is one"
+)
 NOT_RENEWED = (
     "the server's certificate stays: an authority of the legacy form signs anew only when the option "
     "certificate-extra-sans changes"
@@ -105,6 +109,8 @@ class CredentialActions:
         is_checked = role not in (ALL_KEYS, ROOT) and facts.view.standby is None
         if is_on(facts.access) or is_checked or name in self._list_users(facts):
             self.context.workload.maintenance.set_role(list_urls(demand_view(facts)), name, role)
+        elif facts.view.standby is not None and juju.settings.has_auth:
+            event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
         leaf = issue_leaf(
             wanted.authorities.client, name, (), credentials.now(), serves=False, days=days
         )
