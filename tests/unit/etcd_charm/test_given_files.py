@@ -126,6 +126,13 @@ def test_a_file_is_no_folder(tmp_path):
             snapshots.demand_folder(target)
 
 
+@pytest.mark.parametrize("end", ["link", "unmounted"])
+def test_a_broken_link_is_no_folder(tmp_path, end):
+    (tmp_path / "link").symlink_to(end)
+    with pytest.raises(NeedsOperator, match="link is a broken link"):
+        snapshots.demand_folder(tmp_path / "link/below")
+
+
 def test_a_restore_wants_room_for_the_archive_before_anything_stops(tmp_path, monkeypatch):
     data = tmp_path / "data"
     data.mkdir()

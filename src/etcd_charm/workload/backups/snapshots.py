@@ -8,6 +8,7 @@ fails half-way.
 
 import hashlib
 import json
+import os
 import shutil
 import socket
 import tarfile
@@ -64,7 +65,9 @@ def demand_folder(target: Path) -> None:
     Raises:
         NeedsOperator: it is no folder, or does not exist and is not below the home of the login user.
     """
-    present = next(path for path in (target, *target.parents) if path.exists())
+    present = next(path for path in (target, *target.parents) if os.path.lexists(path))
+    if not present.exists():
+        raise NeedsOperator(f"{present} is a broken link: name another folder with target=")
     if not present.is_dir():
         raise NeedsOperator(f"{present} is a file, not a folder: name another one with target=")
     if not target.is_dir() and not target.is_relative_to(f"/home/{LOGIN_USER}"):
