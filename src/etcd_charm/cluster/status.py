@@ -229,6 +229,9 @@ def describe_standby(standby: StandbyView, promote: str) -> Report:
         case "following":
             lag = f"{standby.behind} revisions and {standby.lag_ms / 1000:.1f} s behind"
             return Report(Level.ACTIVE, f"standby of {other}, {lag}")
+        case "retired" if standby.problem:
+            text = f"takes no writes: {other} took over; cannot follow yet: {standby.problem}"
+            return Report(Level.BLOCKED, text)
         case "retired":
             text = f"takes no writes: {other} took over; follow it (option follow), or remove this"
             return Report(Level.BLOCKED, text)

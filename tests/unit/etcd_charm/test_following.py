@@ -127,6 +127,7 @@ def test_users_are_left_alone_until_the_cluster_takes_writes():
             "promote force=true",
         ),
         (StandbyView("retired", "https://a:1"), Level.BLOCKED, "https://a:1 took over"),
+        (StandbyView("retired", "", problem="lost"), Level.BLOCKED, "cannot follow yet: lost"),
         (StandbyView("handing-over", "https://a:1"), Level.WAITING, "handing over to https://a:1"),
     ],
 )
