@@ -46,11 +46,23 @@ RECENT_MS = 30_000
 PROBES_MAX = 32
 """Threads for asking members in parallel; a cluster has at most seven voters or so."""
 OWN_WORDS = (
+    (
+        (
+            "stop all members, move their data directories away, and start them without --follow, from a "
+            "snapshot if you have one (`raftkvctl snapshot restore`). One of them"
+        ),
+        "reset the option follow, and run the action restore. Until then one of the units",
+    ),
     ("`raftkvctl standby promote --force`", "the action promote with force=true"),
     ("`standby promote --force`", "the action promote with force=true"),
     ("`standby status`", "juju status"),
     ("--quota-backend-bytes", "option quota"),
     ("--follow", "the option follow"),
+    ("ClientTLS(ca_file=...)", "ca-certificate in the secret of the option follow"),
+    (
+        "ClientTLS(cert_file=..., key_file=...)",
+        "certificate and private-key in the secret of the option follow",
+    ),
 )
 """What the engine advises those who run it by hand, and the same for an operator of the charm."""
 

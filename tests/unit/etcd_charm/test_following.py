@@ -27,6 +27,7 @@ from etcd_charm.workload.certificates import make_key
 from etcd_charm.workload.engines.config_files import list_follow_options
 from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.key_files import KeyFiles
+from raftkv.replica.state.standby import START_ANEW
 from raftkv.server.following import follower, lookout, switch
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member
@@ -210,9 +211,13 @@ def test_a_cluster_whose_follow_is_refused_is_not_healthy():
         follower.BOTH_RETIRED,
         follower.DATA_LOST,
         follower.NO_SUCCESSOR,
+        START_ANEW,
+        "is ClientTLS(ca_file=...) its authority",
+        "give ClientTLS(cert_file=..., key_file=...)",
     ],
 )
 def test_advice_of_the_engine_names_options_and_actions_instead_of_flags(said):
     text = cluster_view.reword(f"raftkv: {said}")
     assert "--" not in text
+    assert "data directories" not in text
     assert "option " in text or "action promote with force=true" in text
