@@ -14,11 +14,12 @@ class Normal:
     """What differs from run to run gets the number of its first appearance."""
 
     def __init__(self) -> None:
-        self.numbers: dict[str, int] = {}
+        self.numbers: dict[int, int] = {}
+        self.count = 0
 
     def text(self, data: bytes) -> str:
         text = data.decode("utf-8", "backslashreplace")
-        text = re.sub(r"\b([0-9a-f]{13,16}|[0-9]{17,20})\b", self._number, text)
+        text = re.sub(r"\b([0-9a-f]{11,16}|[0-9]{17,20})\b", self._number, text)
         text = re.sub(r"[0-9.]+(µs|ms)\b", "TOOK", text)
         text = re.sub(r"[0-9T:.-]{19,}Z", "TIME", text)
         text = re.sub(r"(ttl\":|TTL: )([0-9]+)", _begun_with, text)
@@ -28,7 +29,10 @@ class Normal:
         return re.sub(r" +", " ", re.sub(r"-{3,}|─+", "-", text))
 
     def _number(self, match: re.Match[str]) -> str:
-        # A lease is shown in hexadecimal here and in decimal there.
+        # An ID is shown in hexadecimal here and in decimal there. Digits alone may be either.
         word = match.group(0)
-        value = word if len(word) > 16 else str(int(word, 16))
-        return f"ID{self.numbers.setdefault(value, len(self.numbers))}"
+        readings = {int(word, 16), int(word, 10 if word.isdigit() else 16)}
+        if readings.isdisjoint(self.numbers):
+            self.numbers.update(dict.fromkeys(readings, self.count))
+            self.count += 1
+        return f"ID{next(self.numbers[one] for one in readings if one in self.numbers)}"

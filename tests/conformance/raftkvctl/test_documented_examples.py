@@ -11,6 +11,7 @@ import re
 import subprocess
 import sys
 from difflib import unified_diff
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -57,6 +58,12 @@ def differences(found: str) -> str:
     """From the record, as lines that a person can read."""
     lines = unified_diff(RECORDED.read_text().splitlines(), found.splitlines(), "recorded", "now")
     return "\n".join(lines)
+
+
+@pytest.mark.parametrize("number", [2**44, 10**16 - 1, 10**16, 0x1234567812345678, 2**64 - 2])
+def test_an_id_is_recognised_in_every_notation(number: int) -> None:
+    for words in permutations((f"{number}", f"{number:x}", f"{number:016x}")):
+        assert Normal().text(f"{' '.join(words)} {number + 1}".encode()) == "ID0 ID0 ID0 ID1"
 
 
 def test_raftkvctl_prints_what_was_recorded(tmp_path: Path) -> None:
