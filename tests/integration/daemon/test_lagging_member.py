@@ -20,6 +20,8 @@ from tests.kit.waiting import PATIENCE, wait_for
 
 ENGINES = [engine("raftkv"), engine("etcd")]
 WAIT_S = 20
+FLAGS = ("--election-timeout=2000", "--pre-vote=true")
+"""Without pre-vote, which etcd 3.4 has off, one late heartbeat lets the member depose its leader."""
 
 
 @contextmanager
@@ -52,7 +54,7 @@ def fall_behind(cluster: RelayedCluster, way: tuple[str, str]) -> None:
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_member_that_lags_is_left(engine: str, tmp_path: Path) -> None:
-    with RelayedCluster(engine, tmp_path, flags=("--election-timeout=2000",)) as primary:
+    with RelayedCluster(engine, tmp_path, flags=FLAGS) as primary:
         leader, lagging, _ = primary.members
         primary.lead(leader)
         with (
