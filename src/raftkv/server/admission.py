@@ -25,7 +25,8 @@ from raftkv.member_ids import cluster_id_of
 from raftkv.replica.members.forcing import read_membership
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.join import REMEDY, Answer, fetch_members, refuse_if_seen
-from raftkv.server.peers.links import RECONNECT_MAX_S, read_hello
+from raftkv.server.peers.introductions import read_hello
+from raftkv.server.peers.links import RECONNECT_MAX_S
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.listeners import BACKLOG, Bound

@@ -24,7 +24,7 @@ from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Persist
 from raftkv.server.join import fetch_members
-from raftkv.server.peers.links import MAGIC
+from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.sockets.accepting import TLS_HANDSHAKE
 from raftkv.values import Entry, EntryKind, Index
 from tests.conformance.api.runner import Server

@@ -7,10 +7,15 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
+
+import pytest
 
 from raftkv.api.measures.figures import Figures
 from raftkv.member_ids import parse_peer_urls
-from raftkv.server.peers.links import MAGIC, PeerLink
+from raftkv.server.peers import links
+from raftkv.server.peers.introductions import MAGIC
+from raftkv.server.peers.links import PeerConnection, PeerConnections, PeerLink, hello
 from raftkv.values import MemberId, Membership
 
 
@@ -137,3 +142,27 @@ async def connect_beside_typo() -> None:
 def test_a_mistyped_address_does_not_end_the_attempts() -> None:
     with contextlib.closing(EncodingLoop()) as loop:
         loop.run_until_complete(connect_beside_typo())
+
+
+async def is_dropped_after(beginning: bytes) -> bool:
+    """Whether a caller that sends no more than this is gone when its time is up."""
+    host = Mock(cluster_id=1, member_id=1, membership=Membership(), find_removal=lambda _: "")
+    transport = Mock(get_extra_info=lambda _: None)
+    connection = PeerConnection(PeerConnections(host, asyncio.Protocol))
+    connection.connection_made(transport)
+    connection.data_received(beginning)
+    is_up = asyncio.Event()
+    asyncio.get_running_loop().call_later(2 * links.INTRODUCTION_TIMEOUT_S, is_up.set)
+    await is_up.wait()
+    return bool(transport.abort.called or transport.close.called)
+
+
+def test_a_caller_that_does_not_end_its_introduction_is_dropped(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(links, "INTRODUCTION_TIMEOUT_S", 0.001)
+    whole = hello("messages", host_with(list), MemberId(1))
+    for size in (0, 1, len(MAGIC), len(whole) - 1):
+        assert asyncio.run(is_dropped_after(whole[:size]))
+    assert not asyncio.run(is_dropped_after(whole))
+    assert not asyncio.run(is_dropped_after(b"GET /members"))

@@ -1,16 +1,6 @@
-r"""The peer plane: one outgoing connection per member for messages, more for snapshots.
+"""The peer plane: one outgoing connection per member for messages, more for snapshots.
 
-A connection begins with a magic line and one JSON line that says who calls whom:
-
-    RKVPEER1\n
-    {"kind": "messages" | "snapshot", "cluster": hex, "from": hex, "to": hex, "level": 2}\n
-
-and the acceptor answers one JSON line, ``{"ok": true, "level": 2, "pages": ...}`` or ``{"error": ...}``:
-``pages`` says which files of a store it can open (``backend.pages``). Who sends
-messages also names its own ``urls``: the acceptor may have missed that it joined or moved. The
-level is what a member understands (``replica.members.levels``); the first version does not tell one. Who
-understands less than the cluster agreed on is refused. Frames of
-``peer_codec`` follow, one way. Anything else on this port is plain HTTP (``/members``).
+Each begins as ``introductions`` describes.
 """
 
 from __future__ import annotations
@@ -32,19 +22,25 @@ from raftkv.api.measures.figures import Figures
 from raftkv.backend.pages import FORM
 from raftkv.raft.messages import Append, Commit, Heartbeat, Message
 from raftkv.replica.codecs.peer_messages import FrameReader, PeerProtocolError, encode_frame
-from raftkv.replica.members.levels import FIRST_LEVEL, LEVEL
+from raftkv.replica.members.levels import LEVEL
 from raftkv.server.peers.held_commit import HELD_S, HeldCommit
+from raftkv.server.peers.introductions import (
+    HELLO_BYTES_MAX,
+    MAGIC,
+    URLS_MAX,
+    read_json,
+    read_level,
+    read_urls,
+)
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.server.trust.guard import Guard, certificate_names
 from raftkv.values import ClusterId, Member, MemberId, Membership
 
-MAGIC: Final = b"RKVPEER1\n"
-HELLO_BYTES_MAX: Final = 4096
-URLS_MAX: Final = 4
-"""Of a caller."""
 RECONNECT_FIRST_S: Final = 0.05
 RECONNECT_MAX_S: Final = 1.0
 CONNECT_TIMEOUT_S: Final = 3.0
+INTRODUCTION_TIMEOUT_S: Final = 10.0
+"""Callers that never say who they are would use up the descriptors that members need."""
 UNACKNOWLEDGED_MS: Final = 10_000
 """The kernel gives a connection up that takes no bytes for so long. TCP alone waits twice as long
 before each attempt, up to two minutes: a partition would last for as much longer."""
@@ -133,13 +129,6 @@ def hello(kind: str, host: PeerHost, to: MemberId, more: dict[str, Any] | None =
         **(more or {}),
     }
     return MAGIC + json.dumps(line).encode() + b"\n"
-
-
-def read_hello(caller: socket.socket) -> dict[str, Any]:
-    """What ``hello`` has written; empty for anything else. Blocks."""
-    with caller.makefile("rb") as file:
-        is_member = file.read(len(MAGIC)) == MAGIC
-        return _read_json(file.readline(HELLO_BYTES_MAX)) if is_member else {}
 
 
 def limit_unacknowledged(transport: asyncio.BaseTransport) -> None:
@@ -290,8 +279,8 @@ class PeerLink(asyncio.Protocol):
         if b"\n" not in self._answer or len(self._answer) > HELLO_BYTES_MAX:
             return
         self._stop_timer()
-        answer = _read_json(self._answer)
-        level = _read_level(answer)
+        answer = read_json(self._answer)
+        level = read_level(answer)
         if answer.get("ok") and level < self._host.membership.level:
             answer = {"error": _describe_level(level, self._host)}
         if answer.get("ok"):
@@ -463,6 +452,8 @@ class PeerConnections:
 class PeerConnection(asyncio.Protocol):
     """An accepted connection: messages, a snapshot, or plain HTTP for those who just ask."""
 
+    _deadline: asyncio.TimerHandle
+
     def __init__(self, group: PeerConnections) -> None:
         self._group = group
         self._host = group.host
@@ -474,9 +465,12 @@ class PeerConnection(asyncio.Protocol):
         self._incoming: Incoming | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport."""
+        """Wait for the introduction."""
         transport = cast(asyncio.Transport, transport)  # uvloop has its own classes
         self._transport = transport
+        self._deadline = asyncio.get_running_loop().call_later(
+            INTRODUCTION_TIMEOUT_S, transport.abort
+        )
         self._group.open.add(self)
         self.close_if_refused()
 
@@ -492,6 +486,7 @@ class PeerConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Forget what was under way."""
+        self._deadline.cancel()
         self._group.open.discard(self)
         if self._reader is not None:
             self._host.incoming_closed(self._sender, self._close)
@@ -546,6 +541,7 @@ class PeerConnection(asyncio.Protocol):
         size = min(len(self._buffer), len(MAGIC))
         if self._buffer[:size] != MAGIC[:size]:
             assert self._transport is not None
+            self._deadline.cancel()  # HTTP has limits of its own
             self._plain = self._group.make_plain()
             self._plain.connection_made(self._transport)
             self._plain.data_received(self._buffer)
@@ -556,7 +552,8 @@ class PeerConnection(asyncio.Protocol):
             if len(self._buffer) > HELLO_BYTES_MAX:
                 self._close()
             return
-        introduction = _read_json(line)
+        self._deadline.cancel()
+        introduction = read_json(line)
         problem = self._check(introduction)
         answer: dict[str, Any] = {"ok": True, "level": LEVEL, "pages": FORM}
         if not problem and introduction.get("kind") == "snapshot":
@@ -579,7 +576,7 @@ class PeerConnection(asyncio.Protocol):
         self._buffer = b""
         if self._incoming is None:
             self._reader = FrameReader()
-            self._host.incoming_opened(self._sender, _read_urls(introduction), self._close)
+            self._host.incoming_opened(self._sender, read_urls(introduction), self._close)
         if rest:
             self.data_received(rest)
 
@@ -597,7 +594,7 @@ class PeerConnection(asyncio.Protocol):
             return removal
         if to != host.member_id:
             return f"this is member {host.member_id:x}, not {to:x}"
-        level = _read_level(introduction)
+        level = read_level(introduction)
         if level < host.membership.level:
             return _describe_level(level, host)
         tls = self._transport.get_extra_info("ssl_object") if self._transport else None
@@ -661,35 +658,8 @@ def is_refusal(error: BaseException) -> bool:
     return bool(numbers) and all(int(number) == errno.ECONNREFUSED for number in numbers)
 
 
-def _read_level(line: dict[str, Any]) -> int:
-    level = line.get("level", FIRST_LEVEL)
-    return level if isinstance(level, int) else FIRST_LEVEL
-
-
-def _read_urls(line: dict[str, Any]) -> tuple[str, ...]:
-    urls = line.get("urls")
-    found = urls[:URLS_MAX] if isinstance(urls, list) else []
-    return tuple(url for url in found if isinstance(url, str) and _is_peer_url(url))
-
-
-def _is_peer_url(text: str) -> bool:
-    try:
-        url = urlsplit(text)
-        return url.scheme in ("http", "https") and bool(url.hostname and url.port)
-    except ValueError:
-        return False
-
-
 def _describe_level(level: int, host: PeerHost) -> str:
     return (
         f"the version of this member is too old: it understands level {level}, the cluster is at "
         f"{host.membership.level}"
     )
-
-
-def _read_json(line: bytes) -> dict[str, Any]:
-    try:
-        data = json.loads(line)
-    except (ValueError, RecursionError):
-        return {}
-    return data if isinstance(data, dict) else {}

@@ -13,7 +13,7 @@ import pytest
 
 from raftkv.member_ids import cluster_id_of
 from raftkv.server.admission import check_not_called
-from raftkv.server.peers.links import MAGIC
+from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import Config, check
 from raftkv.server.settings.flags import ConfigError
