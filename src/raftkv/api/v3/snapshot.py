@@ -6,10 +6,11 @@ answers without bytes: clients and load balancers give up on a silent stream.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import PERMISSION_DENIED, ApiError
+from etcdwire.errors import PERMISSION_DENIED, ApiError, Code
 from etcdwire.protobuf import encode
 from raftkv.api import limits
 from raftkv.api.access import Caller, identify
@@ -20,6 +21,9 @@ from raftkv.auth.state import ROOT
 
 RETRY_S: Final = 0.02
 PENDING_BYTES: Final = 1 << 20
+UNREAD_MAX_S: Final = 600
+"""Each call keeps a copy of the store on the disk: backup jobs that hang would fill it."""
+UNREAD: Final = f"raftkv: the snapshot was not read for {UNREAD_MAX_S} s: ask for a new one"
 
 
 def snapshot(host: Host, stream: OutStream, caller: Caller) -> None:
@@ -80,14 +84,19 @@ class _Transfer:
         except ApiError:
             return False
 
-    def _pump(self, source: SnapshotSource, left_bytes: int) -> None:
+    def _pump(self, source: SnapshotSource, left_bytes: int, unread_s: float = 0) -> None:
         """Send pieces until the client's window is full, then come back."""
         stream = self._stream
         if not stream.is_open:
             source.close()
             return
         if stream.pending_bytes() > PENDING_BYTES:
-            self._host.call_later(RETRY_S, lambda: self._pump(source, left_bytes))
+            if unread_s < UNREAD_MAX_S:
+                again = partial(self._pump, source, left_bytes, unread_s + RETRY_S)
+                self._host.call_later(RETRY_S, again)
+            else:
+                source.close()
+                stream.finish(ApiError(Code.UNAVAILABLE, UNREAD))
             return
         chunk = source.next_chunk()
         if chunk is None:
