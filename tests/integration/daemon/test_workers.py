@@ -155,3 +155,21 @@ def test_the_end_of_a_request_that_is_too_large_is_no_request(tmp_path: Path) ->
 
             assert put(bytes(find_body_limit(1000) + 17_000)) == b"413"
             assert put(b"value=first") == b"201"
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_worker_that_is_starting_leaves_signals_to_its_member(
+    number: int, tmp_path: Path
+) -> None:
+    with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster:
+        member = cluster.members[0]
+        wait_for(member.workers, 10, "it runs")
+        (first,) = member.workers()
+        os.kill(first, signal.SIGKILL)
+        wait_for(lambda: set(member.workers()) - {first}, 20, "another one starts")
+        (second,) = set(member.workers()) - {first}
+        os.kill(second, number)
+        cluster.wait_healthy()
+        assert is_running(second)
+        assert member.stop() == 0
+        assert "Traceback" not in member.log.read_text()

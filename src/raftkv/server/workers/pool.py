@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import pickle
+import signal
 import socket
 import subprocess
 import sys
@@ -26,6 +27,8 @@ from raftkv.server.workers.gathered import GatheredCalls
 from raftkv.server.workers.link import Link
 from raftkv.server.workers.settings import WorkerSettings
 
+MEMBER_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+"""A terminal or a service manager sends them to the whole group."""
 WAITING_MAX: Final = 1024
 """Accepted connections for which there is no worker yet; beyond it the oldest are closed."""
 STOP_TIMEOUT_S: Final = 2.0
@@ -287,15 +290,12 @@ class _Worker:
 
 
 def _start_process(link: socket.socket, door: socket.socket) -> subprocess.Popen[bytes]:
-    with link, door:
-        return subprocess.Popen(
-            [
-                sys.executable,
-                "-m",
-                "raftkv.server.workers",
-                str(link.fileno()),
-                str(door.fileno()),
-            ],
-            stdin=subprocess.DEVNULL,
-            pass_fds=(link.fileno(), door.fileno()),
-        )
+    descriptors = (link.fileno(), door.fileno())
+    command = [sys.executable, "-m", "raftkv.server.workers", *map(str, descriptors)]
+    # The worker inherits the mask, so none of them ends it, even while it imports.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, MEMBER_SIGNALS)
+    try:
+        with link, door:
+            return subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=descriptors)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)

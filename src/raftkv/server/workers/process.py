@@ -8,7 +8,6 @@ import itertools
 import logging
 import os
 import pickle
-import signal
 import socket
 import ssl
 import time
@@ -52,12 +51,7 @@ _LOG: Final = logging.getLogger("raftkv.workers")
 
 
 def run(link_fd: int, door_fd: int) -> None:
-    """Serve until the member hangs up.
-
-    Signals are the member's business: a service manager sends them to the whole group.
-    """
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
+    """Serve until the member hangs up. It has blocked its own signals here."""
     use_all_descriptors()
     gc.disable()
     loop = new_event_loop()
