@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import cycle
+from itertools import count, cycle, takewhile
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
@@ -37,7 +37,7 @@ from raftkv.api.host import Waiter
 from raftkv.api.services import UNARY
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 from raftkv.replica.effects import Rejected, Rejection
-from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
+from raftkv.replica.state.standby import VOID, Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.following import calls, etcd_stop, lookout, switch
 from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.lookout import Lookout
@@ -364,6 +364,7 @@ class Standby:
     def hear(self, progress: Progress | None, result: ApiError | float) -> None:
         """What is said of a promotion is true, unless another member went on with it."""
         assert isinstance(result, float) or "AssertionError" not in result.message, result
+        assert VOID.message not in str(result), "that tells an operator nothing"
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
         elif "could not finish" in result.message:
@@ -695,6 +696,39 @@ def test_answers_of_a_former_lead_replace_no_newer_ones(
     monkeypatch.setattr(PrimarySource, "read_lease_times", read_slowly)
     standby.look()
     assert standby.cluster.machine.lessor.leases[5].granted_s == 86400
+
+
+@pytest.mark.parametrize("lost_count", [1, 2, 1000])
+@pytest.mark.parametrize("kind", ["raftkvd", "etcd", "old etcd"])
+def test_a_promotion_that_is_cut_off_says_what_became_of_the_primary(
+    kind: str, lost_count: int, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So many requests and answers are lost, from any one on."""
+
+    def promote(first_lost: int) -> tuple[str, bool]:
+        world, steps = World(0), count()
+        clocks(world)
+        world.is_quiet, world.is_etcd = True, kind != "raftkvd"
+        world.primary.is_old_etcd = kind == "old etcd"
+        standby = world.standbys[1]
+
+        def travel(_: Standby) -> None:
+            if 0 <= next(steps) - first_lost < lost_count:
+                raise Unavailable("the connection broke", is_ambiguous=True)
+
+        heard: list[ApiError | float] = []
+        monkeypatch.setattr(world, "happen", travel)
+        monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(result))
+        standby.promote()
+        text = heard[0].message if isinstance(heard[0], ApiError) else ""
+        return text, world.takes_writes(world.primary)
+
+    failures = list(takewhile(lambda one: one[0], map(promote, count())))
+    assert lost_count == 1 or not all(takes_writes for _, takes_writes in failures)
+    way_out = switch.RAFTKVD_LEFT if kind == "raftkvd" else switch.ETCD_LEFT
+    for text, takes_writes in failures:
+        assert takes_writes or way_out in text or "was told to retire" in text, text
+        assert lost_count > 1 or not (takes_writes and way_out in text), text
 
 
 def test_a_promotion_by_force_leaves_the_primary_as_it_is(

@@ -255,7 +255,7 @@ def test_a_lost_primary_leaves_what_the_promotion_names(
             primary.kill()
             writer.is_over = True
         assert standby_command(standby, "promote") == 1, "the primary cannot be asked"
-        assert "not promoted, the primary was not stopped: " in capsys.readouterr().err
+        assert "not promoted, this attempt did not stop the primary: " in capsys.readouterr().err
         assert standby_command(standby, "promote", "--force") == 0
         last = int(capsys.readouterr().out.split()[-1])
         assert client.put("count", "mine") == last + 1

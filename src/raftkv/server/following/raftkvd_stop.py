@@ -17,6 +17,10 @@ from raftkv.server.following.calls import call_when_prepared
 
 _NO_ATTEMPT: Final = (1 << 63) - 1
 """Attempts have the index of an entry for their number."""
+_LAPSED: Final = (
+    "the primary waits for this promotion no longer: another one came between, or this one took too "
+    "long. See `standby status`"
+)
 
 
 class UnconfirmedError(Exception):
@@ -55,7 +59,7 @@ class StoppedRaftkvd:
         """For good.
 
         Raises:
-            KvClientError: it has gone on meanwhile.
+            KvClientError: it has gone on meanwhile, or stopped for another attempt.
             UnconfirmedError: it did not answer, and may have retired.
         """
         try:
@@ -64,6 +68,10 @@ class StoppedRaftkvd:
             raise UnconfirmedError(
                 f"the primary was told to retire, and did not answer: {error}"
             ) from None
+        except RequestError as error:
+            if error.message != VOID.message:
+                raise
+            raise KvClientError(_LAPSED) from None
 
     def go_on(self) -> None:
         """Take writes again; should this not arrive, it does so by itself."""

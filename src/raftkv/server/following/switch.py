@@ -14,14 +14,15 @@ from collections.abc import Callable
 from typing import Final
 
 from etcdwire.errors import ApiError, Code, RequestError
-from kvclient import KvClientError, Unavailable
+from etcdwire.own_services.standby import is_stop_mark
+from kvclient import KvClientError
 from kvclient import RequestError as Refused
 from kvclient.archive.phases import read_status
 from raftkv.api.v3.standby import NOT_HERE
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
-from raftkv.server.following.lookout import Lookout
+from raftkv.server.following.etcd_stop import KIND, StoppedEtcd, is_mark_of, make_mark
+from raftkv.server.following.lookout import HANDING_OVER, Lookout
 from raftkv.server.following.proposals import (
     LoopHost,
     NotAppliedError,
@@ -53,6 +54,11 @@ DAMAGED: Final = (
 )
 COMPARING: Final = "after a break this standby is still comparing its data with the primary's: try again in a while"
 CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by force"
+RAFTKVD_LEFT: Final = "it goes on by itself within 30 seconds, if it has a quorum"
+ETCD_LEFT: Final = (
+    "it goes on once this standby reaches it again; until then, unless a standby took over, run "
+    "`etcdctl alarm disarm` there"
+)
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -79,8 +85,8 @@ class Switch(threading.Thread):
         self._progress = progress
         self._done = done
         self._is_rehearsal = is_rehearsal
-        self._has_stopped = False
-        """Whether the primary took no writes for this attempt."""
+        self._way_out = ""
+        """How the primary takes writes again; empty unless this attempt may have stopped it."""
         self._term = host.term
         """A later leader, which may be this member again, lets the primary go on."""
         self._number = host.machine.standby.number
@@ -108,16 +114,28 @@ class Switch(threading.Thread):
             self._host.loop.call_soon_threadsafe(self._done, result)
 
     def _describe_primary(self) -> str:
-        """What became of the primary, as far as this attempt goes."""
-        if self._progress.retirement or self._is_rehearsal:
-            return ""
-        if not self._has_stopped:
-            return ", the primary was not stopped"
+        """What became of the primary. The call that ends its stop may have failed, too."""
+        if not self._way_out:
+            is_plain = self._progress.retirement or self._is_rehearsal
+            return "" if is_plain else ", this attempt did not stop the primary"
         with contextlib.suppress(KvClientError):
-            status = read_status(self._lookout.source.client)
-            if status is not None and status.phase != "primary":  # another standby stopped it
-                return ""
-        return ", the primary goes on"
+            stops = self._read_stops()
+            if not any(stops):
+                return "" if stops else ", the primary goes on"
+        return f", and the primary may still refuse writes ({self._way_out})"
+
+    def _read_stops(self) -> list[bool]:
+        """For each stop that a quorum of the primary confirms, whether it is this standby's."""
+        host, source = self._host, self._lookout.source
+        status = source.read_part(source.read_header())
+        if status is None:
+            return [
+                is_mark_of(alarm.member_id, host.cluster_id, list_names(host))
+                for alarm in source.client.alarm_list()
+                if alarm.kind == KIND or is_stop_mark(alarm.member_id)
+            ]
+        is_for_us = not set(list_client_urls(host)).isdisjoint(status.other.split(","))
+        return [] if status.phase == "primary" else [is_for_us and status.phase == HANDING_OVER]
 
     def _rehearse(self) -> float:
         """Everything but the commands that stop and begin; returns how long it took."""
@@ -150,7 +168,6 @@ class Switch(threading.Thread):
         self._progress.is_switching = True
         began_s = time.monotonic()
         primary = self._stop_primary()
-        self._has_stopped = True
         try:
             if isinstance(primary, StoppedRaftkvd):
                 self._note(hand_over=primary.number)
@@ -254,14 +271,13 @@ class Switch(threading.Thread):
     def _stop_primary(self) -> StoppedRaftkvd | StoppedEtcd:
         """Let the primary take no more writes."""
         host, client = self._host, self._lookout.source.client
+        self._way_out = RAFTKVD_LEFT  # a call may arrive and get no answer
         try:
             return StoppedRaftkvd(client, list_client_urls(host), host.cluster_id)
         except Refused as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise
-        except Unavailable:
-            self._has_stopped = True  # perhaps; then the next look ends it
-            raise
+        self._way_out = ETCD_LEFT
         mark = make_mark(host.cluster_id, list_names(host), host.new_lease_id())
         return StoppedEtcd(client, mark)
 
