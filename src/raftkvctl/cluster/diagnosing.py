@@ -84,16 +84,20 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
     ]
     if options.output == "json":
         printing.print_plain({"problems": [_as_json(problem) for problem in problems]})
-        return 0
-    for problem in problems:
-        print("\n".join(describe(problem, _clock)))
+    else:
+        for problem in problems:
+            print("\n".join(describe(problem, _clock)))
     if not problems:
         known = list_known(members, first_ms, last_ms, now_ms)
         began = f"between {_clock(min(known))} and {_clock(max(known))}" if known else ""
         what = "Nothing else unusual" if missing else "Nothing unusual"
         if failed := count_failed(members, known):
             what = f"No cause is known, but {failed} writes or changes of members failed"
-        print(f"{what} {began}." if known else NOT_KNOWN)
+        text = f"{what} {began}." if known else NOT_KNOWN
+        if options.output != "json":
+            print(text)
+        elif failed or not known:  # an empty list alone would pass for a quiet time
+            print(text, file=sys.stderr)
     return 0
 
 

@@ -456,3 +456,8 @@ def test_failures_without_a_known_cause_are_told(monkeypatch, capsys) -> None:
     monkeypatch.setattr(time, "time", lambda: members[0].samples[-1].ended_ms / 1000)
     assert run(["diagnose"]) == 0
     assert capsys.readouterr().out.startswith("No cause is known, but 8 writes")
+    for flags, text in (([], "8 writes"), (["--at=2099-01-01"], "Nobody knows")):
+        assert run(["diagnose", "-w", "json", *flags]) == 0
+        said = capsys.readouterr()
+        assert said.out == '{"problems":[]}\n'
+        assert text in said.err

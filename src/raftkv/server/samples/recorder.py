@@ -19,7 +19,9 @@ from typing import Any, Final, Protocol
 from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
+from raftkv.replica.state.standby import Phase
 from raftkv.replica.views import ReplicaViews
+from raftkv.server.samples.conditions import Conditions
 from raftkv.server.samples.machine import (
     MachineCounters,
     NoFilesError,
@@ -30,6 +32,7 @@ from raftkv.server.samples.ring import SampleRing, pack
 from raftkv.server.samples.standstills import Standstills
 from raftkv.server.samples.times import RevisionTimes
 from raftkv.server.sockets.connection import AcceptFigures
+from raftkv.values import MemberId
 
 TIMES_FILE: Final = "revision-times"
 INTERVAL_S: Final = 5.0
@@ -100,6 +103,8 @@ class Recorder:
         self._open_commit = OpenSync()
         """The same for rows that were handed to the store's thread, and its commits."""
         self._standstills = Standstills()
+        self._refusals: Conditions[str, bool] = Conditions()
+        self._troubles: Conditions[MemberId, str] = Conditions()
         self._former = _Counts(host)
 
     def start(self) -> None:
@@ -158,6 +163,7 @@ class Recorder:
         now_s = time.monotonic()
         self._lag_s = max(self._lag_s, now_s - self._due_s)
         self._note_second(time.time())
+        self._note_conditions()
         host, figures = self._host, self._host.figures
         sync_s = self._open_sync.look(
             now_s, host.replica.last_index, figures.log_sync.count, is_disk_full=host.is_disk_full
@@ -175,6 +181,18 @@ class Recorder:
         self._due_s = time.monotonic() + LOOK_S
         self._host.call_later(LOOK_S, self._look)
 
+    def _note_conditions(self) -> None:
+        host, alarms = self._host, self._host.machine.alarms
+        # A member above its quota refuses writes before it has raised the alarm.
+        is_above = host.is_full and not host.is_disk_full and host.standby.phase == Phase.PRIMARY
+        is_full = alarms.is_full or is_above
+        self._refusals.look(
+            {"disk": host.is_disk_full, "quota": is_full, "corrupt": alarms.is_corrupt}
+        )
+        self._troubles.look({one: host.peer_trouble(one) for one in host.membership.members})
+        if self.is_just_started:  # members that start together wait for each other
+            self._troubles.forget()
+
     def _note_second(self, now_s: float) -> None:
         """What a chart of the last minute shows."""
         host, figures = self._host, self._host.figures
@@ -191,7 +209,7 @@ class Recorder:
     def _take(self, now_s: float) -> MemberSample:
         host, figures = self._host, self._host.figures
         former, counts = self._former, _Counts(host)
-        self._former = counts
+        self._former, refusals = counts, self._refusals.take()
         seconds = max(now_s - self._taken_s, 0.001)
         syncs = counts.syncs - former.syncs
         jump_ms = int((counts.clock_offset_s - former.clock_offset_s) * 1000)
@@ -234,11 +252,11 @@ class Recorder:
                 if n
             ],
             peers=self._peers(time.time() - seconds),
-            is_disk_full=host.is_disk_full,
+            is_disk_full="disk" in refusals,
             clock_jump_ms=jump_ms if abs(jump_ms) >= JUMP_MS else 0,
             compacted=counts.compacted if counts.compacted != former.compacted else 0,
-            is_database_full=host.machine.alarms.is_full,
-            is_corrupt=host.machine.alarms.is_corrupt,
+            is_database_full="quota" in refusals,
+            is_corrupt="corrupt" in refusals,
             connections=counts.accepted - former.accepted,
             connections_delayed=counts.delayed - former.delayed,
             core_wait=1 + share(machine.measure_core_wait_us(machine_before), 0)
@@ -249,13 +267,13 @@ class Recorder:
 
     def _peers(self, since_s: float) -> list[PeerSample]:
         """The way to each other member, as the leader measures it."""
-        found = []
+        found, troubles = [], self._troubles.take()
         for member_id in self._host.membership.members:
             if member_id == self._host.member_id:
                 continue
             peer = self._host.figures.peers.get(member_id)
             trips = [s for at, s in (peer.samples if peer is not None else ()) if at >= since_s]
-            trouble = shorten_trouble(self._host.peer_trouble(member_id))
+            trouble = shorten_trouble(troubles.get(member_id, ""))
             mean_us = int(sum(trips) / len(trips) * 1e6) if trips else 0
             longest_us = _take_peak_us(peer.round_trip) if peer is not None else 0
             found.append(PeerSample(member_id, mean_us, longest_us, trouble))
