@@ -104,3 +104,23 @@ def test_verify_foretells_the_replay(
         with Database(later, database_bytes(later)) as database:
             found = list(database.rows(form.KEY))
         assert any(found == export(life, compacted)[: len(found)] for life in lives)
+
+
+@pytest.mark.parametrize("added", [-4128, -33, -32, -1, 0, 1, 480])
+@pytest.mark.parametrize("lease", [b"\x08\x01\x10\x09", b"\x08"], ids=["sound", "torn"])
+def test_verify_foretells_the_restore_of_a_damaged_file(
+    added: int, lease: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    chance, snapshot = random.Random(0), tmp_path / "snapshot.db"
+    rows = draw_rows(chance, 2, b"one")
+    archive(chance, rows, tmp_path)
+    with snapshot.open("wb") as file:
+        write_database(file, [(form.KEY, export(rows, 0)), (form.LEASE, [(bytes(8), lease)])])
+    data = snapshot.read_bytes() + bytes(32)  # not its hash
+    snapshot.write_bytes(data[:added] if added < 0 else data + bytes(added))
+    verified = run(["archive", str(tmp_path), str(snapshot), "--verify"])
+    flags = ["--skip-hash-check"] if "--skip-hash-check" in capsys.readouterr().err else []
+    restored = run(["snapshot", "restore", str(snapshot), f"--data-dir={tmp_path}/new", *flags])
+    assert bool(verified) == bool(restored)
+    if added == -32:  # a copied database
+        assert bool(verified) == (lease == b"\x08")

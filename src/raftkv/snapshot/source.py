@@ -20,6 +20,11 @@ def database_bytes(path: Path) -> int:
     return size - HASH_BYTES if size % ALIGN_BYTES == HASH_BYTES else size
 
 
+def is_bare(path: Path) -> bool:
+    """Whether the file has the length of a database without a hash, as one that was copied."""
+    return not path.stat().st_size % ALIGN_BYTES
+
+
 def check_hash(path: Path) -> None:
     """Compare the hash behind the database.
 
@@ -27,6 +32,10 @@ def check_hash(path: Path) -> None:
         DamagedDatabaseError: there is none (the file was copied, not saved), or it differs.
     """
     size = database_bytes(path)
+    if size % ALIGN_BYTES:
+        raise DamagedDatabaseError(
+            f"{path}: snapshot missing hash: the file was cut short or added to, or is no snapshot"
+        )
     digest = hashlib.sha256()
     with path.open("rb") as file:
         left = size

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -32,7 +33,7 @@ from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.replay import Continuation, follow, write_replayed
 from raftkv.snapshot.restore import RowWriter, import_file
-from raftkv.snapshot.source import check_hash, database_bytes
+from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkv.values import ClusterId, Member, MemberId
 from raftkvctl.offline.live_keys import count_live_keys
 from raftkvctl.offline.static_cluster import parse_static_cluster
@@ -168,7 +169,14 @@ def demand_end(path: Path, continuation: Continuation, *, reads_all: bool) -> No
     """
     newest: Row = (0, b"")
     try:
-        if database_bytes(path) < path.stat().st_size:  # a copied database has no hash
+        if is_bare(path):
+            import_file(path, _NoRows())
+            print(
+                f"Warning: {path} has no hash, so its values could not be checked, and a restore "
+                "needs --skip-hash-check",
+                file=sys.stderr,
+            )
+        else:
             check_hash(path)
         with Database(path, database_bytes(path)) as database:
             for last in deque(database.rows(etcd_form.KEY), 1):
@@ -198,6 +206,16 @@ def replay(path: Path, target: Path, continuation: Continuation) -> None:
         raise UsageError(str(error)) from None
     finally:
         partial_file.unlink(missing_ok=True)
+
+
+class _NoRows:
+    """Keeps nothing (``RowWriter``)."""
+
+    def append_rows(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        pass
+
+    def write_rows(self, rows: list[RowWrite]) -> None:
+        pass
 
 
 class _SummedRows:
