@@ -69,7 +69,9 @@ def _changed(record: Mapping[str, Any]) -> Iterator[Range]:
     if path.startswith(PREFIX) and verb not in ("GET", "HEAD"):
         key = path.removeprefix(PREFIX).rstrip("/").encode("utf-8", "surrogateescape")
         yield key, b""
-        if verb != "PUT":  # a directory, which ended with its keys or got one with a number
+        if verb == "POST":  # a directory, which got a key with a number
+            yield key + b"/0", key + b"/:"
+        elif verb != "PUT":  # one that ended with its keys
             yield key + b"/", key + b"0"
 
 

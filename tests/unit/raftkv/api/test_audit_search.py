@@ -89,6 +89,7 @@ TEXT = "\n".join(text.strip() for text in LINES.values()).encode()
         ((b"\xff\xfe", b""), {"bytes", "bytes below", "everything"}),
         ((b"/app/config", b""), {"path", "path with a slash", "folder"}),
         ((b"/queue/00000000000000000005", b""), {"key with a number", "folder that ended"}),
+        ((b"/queue/owner", b""), {"folder that ended"}),
         ((b"nobody", b""), {"everything"}),
         ((b"\0", b"\0"), LINES.keys() - {"read", "path read", "half a line"}),
     ],
