@@ -721,7 +721,13 @@ def test_a_promotion_that_is_cut_off_says_what_became_of_the_primary(
         monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(result))
         standby.promote()
         text = heard[0].message if isinstance(heard[0], ApiError) else ""
-        return text, world.takes_writes(world.primary)
+        takes_writes = world.takes_writes(world.primary)
+        if text and not takes_writes and world.primary.is_old_etcd:
+            world.fill(world.primary)
+            monkeypatch.setattr(world, "happen", lambda _: None)
+            standby.look()
+            assert world.primary.obeyed or not world.primary.machine.alarms.active
+        return text, takes_writes
 
     failures = list(takewhile(lambda one: one[0], map(promote, count())))
     assert lost_count == 1 or not all(takes_writes for _, takes_writes in failures)

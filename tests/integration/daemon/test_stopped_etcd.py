@@ -64,6 +64,28 @@ def test_a_switch_that_is_given_up_leaves_no_alarm(primary: Cluster) -> None:
         assert client.put("a", "2")
 
 
+@pytest.mark.parametrize("is_full_before", [True, False])
+def test_a_switch_that_is_given_up_leaves_no_alarm_that_is_not_obeyed(
+    primary: Cluster, *, is_full_before: bool
+) -> None:
+    """A member that restarts would obey it, and lack for good what the others write."""
+
+    def fill() -> None:
+        with pytest.raises(RequestError):
+            client.put("large", b"x" * QUOTA_BYTES)
+
+    with primary.client() as client:
+        if is_full_before:
+            fill()
+        stopped = StoppedEtcd(client, MARK)
+        fill()
+        stopped.go_on()
+        if not client.alarm_list():
+            fill()
+        with pytest.raises(RequestError, match="space exceeded"):
+            client.put("a", "2")
+
+
 def test_a_standby_names_the_way_out_of_a_lost_one_s_promotion(
     primary: Cluster, tmp_path: Path
 ) -> None:

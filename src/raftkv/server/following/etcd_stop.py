@@ -9,7 +9,8 @@ leader left behind, and no attempt ends the alarm of another one.
 Before 3.6, etcd obeys only the kind of alarm that began last, and none once a kind has ended. A full
 quota would then take the place of CORRUPT. So there NOSPACE is on for as long, as a guard: it cannot
 begin again. Both end together. While only one is on, such an etcd takes writes, but a member that
-starts obeys it and leaves them out for good.
+starts obeys it and leaves them out for good. So the NOSPACE of a full quota ends with the guard, too:
+etcd raises it again with the next write that does not fit.
 
 | bits | mark |
 | --- | --- |
@@ -75,10 +76,12 @@ def end_alarms(client: Client, ours: Collection[Alarm]) -> bool:
     others = set(client.alarm_list()).difference(ours)
     stops = (alarm.member_id for alarm in others if alarm.kind == KIND)
     are_guarded = all(Alarm(mark, GUARD_KIND) in others and is_stop_mark(mark) for mark in stops)
+    ending = [alarm for alarm in ours if alarm.kind == KIND or are_guarded]
+    if any(alarm.kind == GUARD_KIND for alarm in ending):
+        ending += (a for a in others if a.kind == GUARD_KIND and not is_stop_mark(a.member_id))
     requests = [
         encode(m.AlarmRequest(m.AlarmAction.DEACTIVATE, alarm.member_id, m.AlarmType[alarm.kind]))
-        for alarm in sorted(ours, key=lambda alarm: alarm.kind != KIND)
-        if alarm.kind == KIND or are_guarded
+        for alarm in sorted(ending, key=lambda alarm: alarm.kind != KIND)
     ]
     if not requests:
         return False
