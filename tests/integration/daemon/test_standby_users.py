@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from etcdwire.messages_auth import AuthRoleGrantPermissionRequest, Nothing, Permission
+from kvclient import RequestError
 from kvclient.archive.changes import pull_changes
 from raftkv.auth.state import AuthState
 from raftkv.disk_answers import allocate, free_bytes
@@ -39,6 +40,13 @@ def count_downloads(primary: Cluster) -> int:
 
 def promote(standby: Cluster, *flags: str) -> int:
     return standby_command(standby, "promote", "--user=root:secret", *flags)
+
+
+def tells_status(primary: Cluster, user: str) -> bool:
+    """etcd 3.6.7 tells only root: then a standby asks for nothing else."""
+    with primary.client(username=user, password="secret") as client, suppress(RequestError):
+        return bool(client.status())
+    return False
 
 
 @contextmanager
@@ -110,12 +118,14 @@ def test_a_standby_says_that_it_may_not_ask_for_users(engine: str, tmp_path: Pat
             root.user_revoke_role("copier", "root")
             root.user_delete("leaver")
             with standby.client(**ROOT) as client:
-                wait_told(client, "compactions do not")
-                root.compact(root.put("a", "1"))
-                wait_equal(client, root)
+                wait_told(client, "needs the role root")
+                if tells_status(primary, "copier"):
+                    wait_told(client, "compactions do not")
+                    root.compact(root.put("a", "1"))
+                    wait_equal(client, root)
                 root.user_grant_role("copier", "root")
                 wait_for(lambda: "leaver" not in client.user_list(), 20, "users follow again")
-                wait_for(lambda: "do not" not in str(client.status().errors), 20, "all is well")
+                wait_for(lambda: "denied" not in str(client.status().errors), 20, "all is well")
 
 
 def test_a_standby_says_that_it_has_no_room_for_users_or_a_copy(tmp_path: Path) -> None:

@@ -8,11 +8,15 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from etcdwire.errors import PERMISSION_DENIED
+
 SILENT_S: Final = 3.0
 """The primary is asked every second: after so long without an answer nobody knows whether all is here."""
 NEGLECT_S: Final = 5.0
 """So long users, leases and compactions may fail to come, as while the primary elects a leader."""
 NEGLECTED: Final = "keys arrive, but users, leases or compactions do not: {}"
+NEEDS_ROOT: Final = "{}: the standby's user needs the role root there"
+"""Versions of etcd differ in which call they refuse first."""
 SEEN_MAX: Final = 3600
 """Beyond so many looks the lag counts from the oldest of them."""
 
@@ -71,6 +75,10 @@ class Progress:
         """The same, or why changes may still come but no promotion works: the primary answers no
         more, or what no watch tells does not arrive.
         """
+        cause = self._find_cause(now_s)
+        return NEEDS_ROOT.format(cause) if PERMISSION_DENIED.message in cause else cause
+
+    def _find_cause(self, now_s: float) -> str:
         if self.problem or (self.silence and self._is_silent(now_s)):
             return self.problem or self.silence
         is_lasting = self._neglect and now_s - self._neglected_at_s > NEGLECT_S
