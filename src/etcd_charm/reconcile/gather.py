@@ -328,7 +328,7 @@ def _choose_options(
     is_own_newer = own.record == record
     candidates = (own.options, record) if is_own_newer else (record, own.options)
     for former in filter(None, candidates):
-        kept = _read_options(charm, former, founded_with, machine, addresses)
+        kept = _read_options(charm, former, founded_with, machine, addresses, is_former=True)
         if kept.is_usable:
             return replace(kept, problems=present.problems)
     return present
@@ -340,10 +340,15 @@ def _read_options(
     founded_with: str,
     machine: OptionsHere,
     addresses: Addresses,
+    *,
+    is_former: bool = False,
 ) -> _Options:
     settings, problems = load_settings(options)
     problems += check_engine(settings, founded_with)
     followed, flaws = read_followed(charm, settings, options)
+    if flaws and is_former:
+        # Former options name the same secret, and only the machine has its former content.
+        followed, flaws = machine.load_followed(), ()
     problems += flaws
     if not problems:
         problems = machine.find_flaws(charm.unit.name, settings, addresses)

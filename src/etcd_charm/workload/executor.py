@@ -61,6 +61,7 @@ from etcd_charm.workload.engines.interface import (
     ArchiveReport,
     Archiving,
     Engine,
+    Followed,
     FollowedOptions,
     Maintenance,
     Prepared,
@@ -161,6 +162,9 @@ class LocalWorkload(Workload):
         memory = self._memory.load()
         return FollowedOptions(memory.options, memory.options_record)
 
+    def load_followed(self) -> Followed | None:
+        return config_files.read_followed(self._paths)
+
     def save_options(self, followed: FollowedOptions) -> None:
         if followed != self.load_options():
             self._memory.change(options=followed.options, options_record=followed.record)
@@ -195,15 +199,9 @@ class LocalWorkload(Workload):
         lasting = replace(wanted, token="")
         steady = config_files.render_files(self._paths, engine, lasting, home, config_files.STEADY)
         self._target, flaw = self._data.choose_target(storage)
-        digest = hashlib.sha256()
-        for part in (
-            steady.config,
-            steady.unit_file,
-            "" if engine.rereads_authorities else self._keys.hash_authorities(),
-            engine.identify(),
-        ):
-            digest.update(part.encode())
-        self._fingerprint = digest.hexdigest()[:FINGERPRINT_CHARS]
+        trusted = "" if engine.rereads_authorities else self._keys.hash_authorities()
+        text = steady.config + steady.unit_file + trusted + engine.identify()
+        self._fingerprint = hashlib.sha256(text.encode()).hexdigest()[:FINGERPRINT_CHARS]
         self._write_for_next_start()
         # A member that merely starts again has not moved its data.
         followed = f"{self._fingerprint}-moved" if self._target else self._fingerprint

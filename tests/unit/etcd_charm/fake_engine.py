@@ -53,6 +53,7 @@ from etcd_charm.workload.engines.interface import (
     ArchiveReport,
     Archiving,
     Fingerprint,
+    Followed,
     FollowedOptions,
     Prepared,
     Proof,
@@ -246,6 +247,9 @@ class FakeEngine:
 
     def load_options(self) -> FollowedOptions:
         return self.options
+
+    def load_followed(self) -> Followed | None:
+        return self.prepared[-1].followed if self.prepared else None
 
     def save_options(self, followed: FollowedOptions) -> None:
         self.options = followed

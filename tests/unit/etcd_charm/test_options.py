@@ -12,10 +12,13 @@ from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import UpdateMember
 from etcd_charm.cluster.timing import choose_step, decide_record, decide_shown
 from etcd_charm.workload.engines import config_files
+from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
+from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.moves import FormerListeners
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_workload_files import (
+    NOW,
     Path,
     authorities,
     make_wanted,
@@ -143,3 +146,21 @@ def test_nobody_is_told_a_new_port_before_the_engine_listens_there():
     restarted = dataclasses.replace(engine, started_with="new")
     known = dataclasses.replace(known, engine=restarted)
     assert decide(known).steps == (UpdateMember(member(0).member_id, moved),)
+
+
+@pytest.mark.parametrize(
+    "followed",
+    [
+        None,
+        Followed(("http://a:1",)),
+        Followed(("https://a:1", "https://[::1]:2"), "CA\n", "PEM", "KEY", 'o"ä', "x: y"),
+    ],
+)
+def test_the_files_tell_which_cluster_is_followed(paths, authorities, followed):
+    assert config_files.read_followed(paths) is None
+    wanted = make_wanted(authorities, followed=followed)
+    KeyFiles(paths).write(wanted, NOW)
+    engine, home = RaftkvEngine(paths), Path("/srv/x")
+    files = config_files.render_files(paths, engine, wanted, home, config_files.STEADY)
+    paths.config.write_text(files.config)
+    assert config_files.read_followed(paths) == followed

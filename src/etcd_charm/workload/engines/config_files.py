@@ -4,6 +4,7 @@ The only module that knows `jinja2`. An unknown variable in a template is an err
 string: an empty `trusted-ca-file` would switch a check off.
 """
 
+import json
 import os
 import re
 import shlex
@@ -166,6 +167,26 @@ def list_follow_options(paths: Paths, followed: Followed | None) -> dict[str, st
     ):
         options[option] = str(paths.tls / name) if content else ""
     return {option: value for option, value in options.items() if value}
+
+
+def read_followed(paths: Paths) -> Followed | None:
+    """Return the cluster to follow as the present files have it; `None` without them."""
+    try:
+        lines = re.findall(r'^(follow[a-z-]*): (".*")$', paths.config.read_text(), re.MULTILINE)
+        options = {option: json.loads(value) for option, value in lines}
+        files = {o: Path(file).read_text() for o, file in options.items() if o.endswith("-file")}
+    except (FileNotFoundError, ValueError):
+        return None
+    if "follow" not in options:
+        return None
+    return Followed(
+        tuple(options["follow"].split(",")),
+        ca=files.get("follow-trusted-ca-file", ""),
+        certificate=files.get("follow-cert-file", ""),
+        key=files.get("follow-key-file", ""),
+        user=options.get("follow-user", ""),
+        password=files.get("follow-password-file", ""),
+    )
 
 
 def list_client_listeners(wanted: Wanted, former: FormerListeners = NOWHERE) -> str:

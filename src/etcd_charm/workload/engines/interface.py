@@ -444,6 +444,9 @@ class OptionsHere(Protocol):
     def load_options(self) -> FollowedOptions:
         """Return the last options that this machine followed; empty for none."""
 
+    def load_followed(self) -> Followed | None:
+        """Return the cluster that the engine's files tell it to follow, if any."""
+
 
 class Workload(OptionsHere, Protocol):
     """The engine on this machine and, through its API, the cluster."""
