@@ -43,6 +43,9 @@ FENCED = (
     "alarm-disarm only if it is lost"
 )
 """etcd has the same alarm during a promotion and after it."""
+KEEPS_RUNNING = "the cluster keeps running with its former settings"
+KEEPS_SETTINGS = "the former settings stay"
+UNATTENDED = "the charm changes nothing meanwhile; the action health says how the cluster is"
 CUT_OFF = "cut off or far behind"
 NEXT_UNIT = {2: "a third", 4: "a fifth", 6: "a seventh"}
 VOTERS_LOST = "the units of all voting members are gone, and their data with them: run restore"
@@ -72,17 +75,18 @@ NO_UNITS = Report(Level.WAITING, "no units: juju add-unit")
 """Juju keeps the last status of an application, so the last leader leaves a true one."""
 
 
-def describe_problems(problems: tuple[Problem, ...], *, is_serving: bool) -> Report:
-    """Name every option that cannot be used, and say what that means for a running cluster."""
-    effect = " (the cluster keeps running with its former settings)" if is_serving else ""
-    return Report(Level.BLOCKED, "wrong option " + "; ".join(map(str, problems)) + effect)
+def describe_problems(problems: tuple[Problem, ...], effect: str) -> Report:
+    """Name every option that cannot be used, and its effect on the cluster if there is one."""
+    named = "wrong option " + "; ".join(map(str, problems))
+    return Report(Level.BLOCKED, f"{named} ({effect})" if effect else named)
 
 
 def add_problems(report: Report, problems: tuple[Problem, ...], *, is_serving: bool) -> Report:
     """Name wrong options beside whatever else there is to say."""
     if not problems:
         return report
-    named = describe_problems(problems, is_serving=is_serving)
+    effect = KEEPS_RUNNING if report.level is Level.ACTIVE else KEEPS_SETTINGS
+    named = describe_problems(problems, effect if is_serving else "")
     if report.level is Level.ACTIVE:
         return named
     level = Level.BLOCKED if report.level is Level.WAITING else report.level

@@ -259,9 +259,8 @@ class Reconciler:
         Juju 4.0 sends no hook when an option is reset to its default, so a timer looks again.
         """
         self._workload.schedule_wake(self.unit, MACHINE_S, "an option is wrong")
-        self._app_report = status.describe_problems(
-            juju.problems, is_serving=bool(juju.cluster_id)
-        )
+        effect = status.UNATTENDED if juju.cluster_id else ""
+        self._app_report = status.describe_problems(juju.problems, effect)
         return self._app_report
 
     def _report_on(self, facts: Facts, plan: Plan) -> status.Report:

@@ -164,3 +164,16 @@ def test_the_watch_forgets_options_that_a_hook_has_replaced(bench, config, seen)
     b.engine.options_seen = "auto"
     b.run(b.context.on.config_changed(), change(state, config=config))
     assert b.engine.options_seen == seen
+
+
+@pytest.mark.parametrize("knows_former", [True, False])
+def test_a_cluster_that_does_not_answer_is_not_said_to_keep_running(bench, knows_former):
+    b, state = with_three(bench)
+    b.engine.look = lambda *_: None
+    if not knows_former:
+        b.engine.options = FollowedOptions()
+        state = with_app(state, options="")
+    state = b.run(b.context.on.config_changed(), change(state, config=TYPO))
+    for shown in (state.unit_status, state.app_status):
+        assert "wrong option quota" in shown.message
+        assert "keeps running" not in shown.message
