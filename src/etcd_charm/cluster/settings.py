@@ -125,6 +125,14 @@ class Problem:
         return f"{self.option}: {self.reason}"
 
 
+def describe_unreadable(uri: str, application: str) -> str:
+    """Return what to do about an option's secret that was not granted, or was removed."""
+    return (
+        f"its secret cannot be read: juju grant-secret {uri} {application}; if it was removed, "
+        "name another one or reset the option"
+    )
+
+
 def _is_host(text: str) -> bool:
     """Whether a text is an address or a host name; a name whose end is a number is neither."""
     try:

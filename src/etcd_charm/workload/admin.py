@@ -16,6 +16,7 @@ from etcd_charm.cluster.interfaces.client_grants import ROLE
 from etcd_charm.workload import cluster_view
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
+from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services.standby import LEADER_ONLY, SERVICE, PromoteRequest, PromoteResponse
 from kvclient import Client, ClientTLS, KvClientError, Member, RequestError, prefix_end
 
@@ -34,6 +35,7 @@ PLAIN: Mapping[str, str] = {
     "re-configuration failed due to not enough started members": "too few members run for a change",
     "unhealthy cluster": "not all members run",
     LEADER_ONLY: "the members are choosing a leader: try again in a moment",
+    NOT_CAPABLE.message: "this standby has no copy yet, so it cannot take over: see juju status",
 }
 """What refusals mean that operators see while members come and go."""
 

@@ -55,6 +55,10 @@ OWN_WORDS = (
     ),
     ("`raftkvctl standby promote --force`", "the action promote with force=true"),
     ("`standby promote --force`", "the action promote with force=true"),
+    (
+        "`raftkvctl standby retire` gives it up",
+        "reset the option to keep it; `raftkvctl standby retire` on a unit gives it up",
+    ),
     ("`standby status`", "juju status"),
     ("--quota-backend-bytes", "option quota"),
     ("--follow", "the option follow"),

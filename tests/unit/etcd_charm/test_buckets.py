@@ -303,7 +303,11 @@ def test_a_fresh_application_with_the_key_restores_what_is_encrypted(bench):
 @pytest.mark.parametrize(
     ("content", "is_granted", "remedy"),
     [
-        ({"key": PHRASE}, False, r"cannot be read: juju grant-secret secret:\S+ etcd$"),
+        (
+            {"key": PHRASE},
+            False,
+            r"cannot be read: juju grant-secret secret:\S+ etcd; if it was removed",
+        ),
         (
             {"word": PHRASE},
             True,

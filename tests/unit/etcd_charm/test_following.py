@@ -27,7 +27,7 @@ from etcd_charm.workload.certificates import make_key
 from etcd_charm.workload.engines.config_files import list_follow_options
 from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.key_files import KeyFiles
-from raftkv.replica.state.standby import START_ANEW
+from raftkv.replica.state.standby import HOLDS_DATA, START_ANEW
 from raftkv.server.following import follower, lookout, switch
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member
@@ -212,6 +212,7 @@ def test_a_cluster_whose_follow_is_refused_is_not_healthy():
         follower.DATA_LOST,
         follower.NO_SUCCESSOR,
         START_ANEW,
+        HOLDS_DATA.message,
         "is ClientTLS(ca_file=...) its authority",
         "give ClientTLS(cert_file=..., key_file=...)",
     ],

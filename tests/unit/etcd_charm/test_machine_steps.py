@@ -538,3 +538,12 @@ def test_a_refusal_that_may_pass_is_said_in_plain_words_too(paths, monkeypatch):
     monkeypatch.setattr(Admin, "_connect", refuse)
     with pytest.raises(Retry, match=r"^not all members run$"):
         Admin(paths).add_learner(["http://10.0.0.1:2379"], "https://10.0.0.2:2380")
+
+
+def test_a_standby_that_has_not_begun_says_why_it_cannot_take_over(paths, monkeypatch):
+    def refuse(*_):
+        raise Unavailable("etcdserver: not capable", "http://127.0.0.1:1")
+
+    monkeypatch.setattr(Admin, "_connect", refuse)
+    with pytest.raises(Retry, match="has no copy yet"):
+        Admin(paths).promote_standby(["http://127.0.0.1:1"], force=True)

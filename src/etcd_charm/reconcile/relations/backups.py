@@ -23,6 +23,7 @@ from etcd_charm.cluster.interfaces.buckets import (
     name_folder,
 )
 from etcd_charm.cluster.interfaces.consumers import list_client_urls
+from etcd_charm.cluster.settings import describe_unreadable
 from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
@@ -147,10 +148,8 @@ def read_snapshot_key(charm: ops.CharmBase) -> str:
     try:
         secret = charm.model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError as error:
-        raise NeedsOperator(
-            f"option {KEY_OPTION}: its secret cannot be read: "
-            f"juju grant-secret {uri} {charm.app.name}"
-        ) from error
+        reason = describe_unreadable(uri, charm.app.name)
+        raise NeedsOperator(f"option {KEY_OPTION}: {reason}") from error
     return decode_snapshot_key(uri, secret)
 
 

@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 import ops
 
-from etcd_charm.cluster.settings import Option, Problem, Settings
+from etcd_charm.cluster.settings import Option, Problem, Settings, describe_unreadable
 from etcd_charm.cluster.urls import has_login
 from etcd_charm.workload.certificates import is_locked, is_pair, keep_certificates
 from etcd_charm.workload.engines.interface import Followed
@@ -36,8 +36,7 @@ def read_followed(
     try:
         content = charm.model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError:
-        reason = f"its secret cannot be read: juju grant-secret {uri} {charm.app.name}"
-        return None, (Problem(OPTION, reason),)
+        return None, (Problem(OPTION, describe_unreadable(uri, charm.app.name)),)
     followed, reason = decode_followed(content)
     return (None, (Problem(OPTION, f"in its secret {reason}"),)) if reason else (followed, ())
 
