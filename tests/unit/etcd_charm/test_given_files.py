@@ -18,7 +18,7 @@ from etcd_charm.workload.backups.restoring import name_fresh
 from etcd_charm.workload.engines import etcd as engine_etcd
 from etcd_charm.workload.engines import install
 from etcd_charm.workload.machine.memory import MemoryFile, RestoreMemory
-from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER, Paths
 from tests.unit.etcd_charm.test_machine_steps import authorities, machine, paths
 from tests.unit.etcd_charm.test_operations import with_three
 from tests.unit.etcd_charm.test_reconcile_hooks import change
@@ -131,6 +131,23 @@ def test_a_broken_link_is_no_folder(tmp_path, end):
     (tmp_path / "link").symlink_to(end)
     with pytest.raises(NeedsOperator, match="link is a broken link"):
         snapshots.demand_folder(tmp_path / "link/below")
+
+
+def test_no_folder_is_made_outside_the_home():
+    with pytest.raises(NeedsOperator, match="make it or mount it first"):
+        snapshots.demand_folder(SNAPSHOT_FOLDER / "../../../not-mounted")
+
+
+def test_a_mistyped_folder_in_the_home_is_not_listed_as_an_empty_one():
+    with pytest.raises(NeedsOperator, match="there is no folder"):
+        snapshots.list_with_scheduled(SNAPSHOT_FOLDER.with_name("etcd-mistyped"))
+
+
+def test_a_link_to_a_deleted_snapshot_hides_no_other(tmp_path):
+    (tmp_path / "etcd-snapshot-latest.tar.gz").symlink_to("deleted")
+    kept = tmp_path / "etcd-snapshot-1.tar.gz"
+    kept.touch()
+    assert [entry.path for entry in snapshots.list_with_scheduled(tmp_path)] == [kept]
 
 
 def test_a_restore_wants_room_for_the_archive_before_anything_stops(tmp_path, monkeypatch):

@@ -87,3 +87,9 @@ def test_zero_and_nothing_are_values_and_not_the_default(bench, action, params, 
     with pytest.raises(testing.ActionFailed, match=reason):
         b.run(b.context.on.action(action, params=params), state)
     assert (b.engine.cared, b.engine.restored, b.engine.users) == (cared, restored, users)
+
+
+def test_a_null_character_reaches_no_file_and_no_program(bench):
+    b, state = with_three(bench)
+    with pytest.raises(testing.ActionFailed, match="target has a null character"):
+        b.run(b.context.on.action("snapshot", params={"target": "/srv/a\0b"}), state)

@@ -119,7 +119,7 @@ def read_text(event: ops.ActionEvent, name: str, default: str = "") -> str:
     that was not set: nobody means the default by it.
 
     Raises:
-        ActionRefused: it is empty, or its digits cannot be had back from the number.
+        ActionRefused: it is empty, has a null character, or has lost digits as a number.
     """
     if name not in event.params:
         return default
@@ -132,6 +132,8 @@ def read_text(event: ops.ActionEvent, name: str, default: str = "") -> str:
     text = "" if value is None else str(value).strip()
     if not text:
         raise ActionRefused(f"{name} is empty: give it a value, or leave it out")
+    if "\0" in text:
+        raise ActionRefused(f"{name} has a null character: {text!r}")
     return text
 
 

@@ -24,7 +24,7 @@ from etcd_charm.workload.backups import encryption, room
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.paths import LOGIN_USER
+from etcd_charm.workload.machine.paths import LOGIN_USER, SNAPSHOT_FOLDER
 from etcdwire.data_classes import frozen
 
 DATABASE = "snapshot.db"
@@ -70,7 +70,8 @@ def demand_folder(target: Path) -> None:
         raise NeedsOperator(f"{present} is a broken link: name another folder with target=")
     if not present.is_dir():
         raise NeedsOperator(f"{present} is a file, not a folder: name another one with target=")
-    if not target.is_dir() and not target.is_relative_to(f"/home/{LOGIN_USER}"):
+    is_below_home = target.is_relative_to(f"/home/{LOGIN_USER}") and ".." not in target.parts
+    if not target.is_dir() and not is_below_home:
         raise NeedsOperator(f"there is no folder {target}: make it or mount it first")
 
 
@@ -262,6 +263,7 @@ def list_snapshots(target: Path) -> tuple[SnapshotEntry, ...]:
             time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(path.stat().st_mtime)),
         )
         for path in found
+        if path.is_file()  # an operator's link outlives the snapshot that it names
     )
 
 
@@ -272,6 +274,8 @@ def list_with_scheduled(target: Path) -> tuple[SnapshotEntry, ...]:
         NeedsOperator: it is no folder. An empty list would say that the snapshots are gone.
     """
     demand_folder(target)
+    if not target.is_dir() and target != SNAPSHOT_FOLDER:  # the first snapshot makes that one
+        raise NeedsOperator(f"there is no folder {target}")
     found = (*list_snapshots(target), *list_snapshots(target / SCHEDULED))
     return tuple(sorted(found, key=lambda entry: entry.path.name, reverse=True))
 

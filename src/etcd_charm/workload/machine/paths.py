@@ -7,6 +7,7 @@ from etcdwire.data_classes import frozen
 USER = "etcd"
 LOGIN_USER = "ubuntu"
 """The user of `juju ssh` and `juju scp`, who finds archives and snapshots in the home."""
+SNAPSHOT_FOLDER = Path("/home", LOGIN_USER, "etcd-snapshots")
 
 
 @frozen
