@@ -378,6 +378,17 @@ def test_a_standby_warns_of_a_certificate_whose_user_it_lacks(bench):
     assert "may refuse carl until the action promote" in results["warning"]
 
 
+@pytest.mark.parametrize("phase", ["following", "retired"])
+def test_what_lets_two_clusters_take_writes_warns_of_it(bench, tmp_path, phase):
+    b, state = with_three(bench)
+    make_standby(b, phase)
+    assert "warning" not in run_action(b, "promote", state)
+    assert "did not stop https://a:1" in run_action(b, "promote", state, force=True)["warning"]
+    snapshot = tmp_path / "old.db"
+    snapshot.write_bytes(b"x")
+    assert "takes writes" in run_action(b, "restore", state, path=str(snapshot))["warning"]
+
+
 def test_diagnose_asks_for_a_time_or_a_moment(bench):
     b = bench()
     state = b.found()

@@ -39,6 +39,10 @@ QUORUM_TRIES = 3
 """A member that is slow to answer once does not undo a pause."""
 RIVAL_TRIES = 15
 """At least a second each: enough for the action of another unit to give way and end."""
+NOT_STOPPED = (
+    "this action did not stop {other}: if that runs or comes back, both clusters may take writes. "
+    "Keep clients away from it"
+)
 
 
 class MemberActions:
@@ -156,6 +160,9 @@ class MemberActions:
         self.context.reconcile()
         text = f"this cluster took over, with all changes up to revision {revision}"
         event.set_results({"output": text, "revision": str(revision)})
+        if is_forced:
+            other = view.standby.other or "the other cluster"
+            event.set_results({"warning": NOT_STOPPED.format(other=other)})
 
     def _pause(self, event: ops.ActionEvent) -> None:
         """Stop this unit's member for work on its machine, if the cluster can spare it."""

@@ -55,14 +55,15 @@ from etcd_charm.workload.engines.interface import (
     SnapshotFile,
     SnapshotStore,
 )
+from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 
 logger = logging.getLogger(__name__)
 
-SNAPSHOT_FOLDER = HOME / "etcd-snapshots"
 SCHEDULED_FOLDER = SNAPSHOT_FOLDER / SCHEDULED
 UNVERIFIED_FOLDER = SCHEDULED_FOLDER / "unverified"
 """Has the last scheduled snapshot until a member has served from it: it takes no good one's place."""
 CUT_OFF = "this member has no quorum: the snapshot lacks what the others have written without it"
+TAKES_WRITES = "with the restored data this cluster takes writes, and follows no other one"
 V2_LEFT = (
     "the snapshot's keys of v2 are not restored, because v2 is not served: see the option enable-v2, "
     "then restore again. They are in {}"
@@ -303,7 +304,9 @@ class SnapshotActions:
                 bags.write(bag, {bags.RESTORE_FAILURE: ""})
                 raise ActionRefused(f"nothing was restored: {obstacle}")
         self._say_restored(event, juju, order, report.revision)
-        _warn(event, warning, V2_LEFT.format(report.v2_left) if report.v2_left else "")
+        v2_left = V2_LEFT.format(report.v2_left) if report.v2_left else ""
+        took_no_writes = facts.view and (facts.view.standby or facts.view.is_fenced)
+        _warn(event, warning, v2_left, TAKES_WRITES if took_no_writes else "")
 
     def _read_restore_options(
         self, event: ops.ActionEvent, facts: Facts, order: Restore, source: Path
