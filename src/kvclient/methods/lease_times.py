@@ -25,8 +25,8 @@ def read_lease_times(client: Client, lease_ids: Sequence[int]) -> dict[int, int]
     """
     if not lease_ids:
         return {}
-    first = client.lease_time_to_live(lease_ids[0])
-    times = {lease_ids[0]: first.granted_s} if first is not None else {}
+    first = client.call(PATH, m.LeaseTimeToLiveRequest(lease_ids[0]), m.LeaseTimeToLiveResponse)
+    times = {lease_ids[0]: first.grantedTTL}
     if len(lease_ids) > 1:
         requests = (encode(m.LeaseTimeToLiveRequest(lease_id)) for lease_id in lease_ids[1:])
         metadata = client.metadata()
@@ -34,7 +34,8 @@ def read_lease_times(client: Client, lease_ids: Sequence[int]) -> dict[int, int]
         try:
             answers = connection.unary_many(PATH, requests, client.share_s, metadata)
             found = (decode(m.LeaseTimeToLiveResponse, answer) for answer in answers)
-            times.update({answer.ID: answer.grantedTTL for answer in found if answer.TTL >= 0})
+            times.update({answer.ID: answer.grantedTTL for answer in found})
         finally:
             connection.close()
-    return times
+    # Not by the time that is left: at an etcd that takes no writes, leases outlive that.
+    return {lease_id: seconds for lease_id, seconds in times.items() if seconds > 0}
