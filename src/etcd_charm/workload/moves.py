@@ -29,6 +29,8 @@ class FormerListeners:
     client_bind: str = ""
     """Empty for the present address."""
     peer_bind: str = ""
+    shared: frozenset[int] = frozenset()
+    """Those of the two ports that another program has at some address: not for all interfaces."""
 
 
 NOWHERE: Final = FormerListeners()
@@ -59,12 +61,16 @@ def find_former(memory: Memory, wanted: Wanted) -> FormerListeners:
         peer_port = announced.port or peer_port
         # A translated address is none of the machine's: then it is where it listened last.
         peer_bind = announced.hostname if announced.hostname in own else peer_bind
+    client_bind, peer_bind = (bind if bind in own else "" for bind in (client_bind, peer_bind))
     taken = listeners.list_taken()
+    clients = {client_bind or addresses.client_bind, listeners.LOOPBACK}
+    peers = {peer_bind or addresses.peer_bind}
     return FormerListeners(
-        client_port if client_port not in taken else 0,
-        peer_port if peer_port not in taken else 0,
-        client_bind if client_bind in own else "",
-        peer_bind if peer_bind in own else "",
+        0 if listeners.is_taken(client_port, clients, taken) else client_port,
+        0 if listeners.is_taken(peer_port, peers, taken) else peer_port,
+        client_bind,
+        peer_bind,
+        shared=frozenset(port for _, port in taken) & {client_port, peer_port},
     )
 
 

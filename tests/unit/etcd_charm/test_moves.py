@@ -97,9 +97,24 @@ def test_a_former_port_is_left_to_whoever_has_it_now(moving, authorities, monkey
     settings = Settings(client_port=4379, peer_port=3380, legacy_port=2379)
     workload.prepare(make_wanted(authorities, settings=settings), None)
     assert read_listeners(moving, "client") == {"0.0.0.0:4379", "127.0.0.1:2379"}
-    monkeypatch.setattr(listeners, "list_taken", lambda: frozenset({2380}))
+    monkeypatch.setattr(listeners, "list_taken", lambda: frozenset({("10.0.0.1", 2380)}))
     workload.prepare(describe(authorities, "10.0.0.1", 3380), None)
     assert read_listeners(moving, "peer") == {"0.0.0.0:3380"}
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+def test_a_former_port_stays_beside_a_program_that_has_it_at_another_address(
+    moving, authorities, monkeypatch, everywhere
+):
+    taken = frozenset({("10.9.0.1", 2379), ("10.9.0.1", 2380)})
+    monkeypatch.setattr(listeners, "list_taken", lambda: taken)
+    moving.workload.prepare(describe(authorities, *PLACES[0], bind_to_all_interfaces=False), None)
+    moving.workload.execute(StartMember(), None)
+    moved = describe(authorities, *PLACES[1], client_port=4379, bind_to_all_interfaces=everywhere)
+    moving.workload.prepare(moved, None)
+    new = "0.0.0.0" if everywhere else "10.0.0.1"
+    assert read_listeners(moving, "peer") == {"10.0.0.1:2380", f"{new}:3380"}
+    assert read_listeners(moving, "client") >= {"10.0.0.1:2379", f"{new}:4379"}
 
 
 @pytest.mark.parametrize(

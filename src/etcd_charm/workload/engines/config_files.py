@@ -201,7 +201,7 @@ def list_client_listeners(wanted: Wanted, former: FormerListeners = NOWHERE) -> 
         (former.client_bind or own, former.client_port),
     ):
         if port and (port == settings.client_port or port not in taken):
-            everywhere = settings.bind_to_all_interfaces
+            everywhere = settings.bind_to_all_interfaces and port not in former.shared
             urls += list_listeners(bind, port, everywhere=everywhere, loopback=True, scheme=scheme)
     bind = addresses.applications_bind
     if bind and not settings.bind_to_all_interfaces:
@@ -218,7 +218,7 @@ def list_peer_listeners(wanted: Wanted, former: FormerListeners = NOWHERE) -> st
     taken = (settings.client_port, settings.legacy_port)
     for bind, port in ((own, settings.peer_port), (former.peer_bind or own, former.peer_port)):
         if port and (port == settings.peer_port or port not in taken):
-            everywhere = settings.bind_to_all_interfaces
+            everywhere = settings.bind_to_all_interfaces and port not in former.shared
             urls += list_listeners(bind, port, everywhere=everywhere, loopback=False)
     return ",".join(dict.fromkeys(urls))
 

@@ -6,7 +6,7 @@ The kernel's tables say who listens where. What the engine's own user has is the
 import ipaddress
 import pwd
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -42,16 +42,21 @@ def find_taken(
     return tuple(
         Problem(option, f"another program on this machine has the port {port}: choose another")
         for option, (port, binds) in wanted.items()
-        if any(
-            port == taken and (address in binds or EVERYWHERE in (address, *binds))
-            for address, taken in strangers
-        )
+        if is_taken(port, binds, strangers)
     )
 
 
-def list_taken(tables: Path = TABLES) -> frozenset[int]:
-    """Return the ports that other programs have, at whichever address."""
-    return frozenset(port for _, port in _list_strangers(tables))
+def list_taken(tables: Path = TABLES) -> frozenset[tuple[str, int]]:
+    """Return the addresses and ports where other programs listen."""
+    return frozenset(_list_strangers(tables))
+
+
+def is_taken(port: int, binds: Collection[str], taken: Collection[tuple[str, int]]) -> bool:
+    """Tell whether other programs keep the engine from listening at one of these addresses."""
+    return any(
+        port == theirs and (address in binds or EVERYWHERE in (address, *binds))
+        for address, theirs in taken
+    )
 
 
 def _list_strangers(tables: Path) -> Iterator[tuple[str, int]]:
