@@ -290,11 +290,7 @@ class Reconciler:
         flaw = self._install(juju)
         wanted = juju.describe_wanted()
         prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
-        is_silent = self._charm.model.juju_version >= SILENT_RESETS
-        has_changed = juju.options != self._workload.load_options().options
-        self._workload.watch_options(
-            is_wanted=juju.is_leader and is_silent, has_changed=has_changed
-        )
+        self._watch_options(juju)
         facts = self.observe(juju, prepared)
         plan = decide(facts)
         report = self._carry_out(juju, prepared, facts, plan)
@@ -308,6 +304,19 @@ class Reconciler:
                 self._workload.schedule_wake(juju.unit, MACHINE_S, flaw)
             return status.Report(status.Level.BLOCKED, flaw)
         return report
+
+    def adopt_options(self, juju: JujuFacts) -> None:
+        """Remember the options with which an action is about to write the member's files.
+
+        It may run ahead of ``config-changed``, and a wrong option may come between the two.
+        """
+        self._watch_options(juju)
+        self._workload.save_options(self._publisher.keep_options(juju))
+
+    def _watch_options(self, juju: JujuFacts) -> None:
+        is_wanted = juju.is_leader and self._charm.model.juju_version >= SILENT_RESETS
+        has_changed = is_wanted and juju.options != self._workload.load_options().options
+        self._workload.watch_options(is_wanted=is_wanted, has_changed=has_changed)
 
     def _install(self, juju: JujuFacts) -> str:
         """Install the engine; return what is wrong with a new one while the present one does.

@@ -73,6 +73,14 @@ def test_a_snapshot_is_tried_with_the_former_settings(bench, snapshot):
     assert b.engine.prepared[-1].settings.client_port == 5000
 
 
+def test_options_that_an_action_has_followed_first_stay_beside_a_wrong_one(bench, snapshot):
+    b, state = with_three(bench)
+    action = b.context.on.action("verify-snapshot", params={"path": snapshot})
+    state = b.run(action, change(state, config={"port": 5000}))
+    b.run(b.context.on.config_changed(), change(state, config={"port": 5000, "quota": "8T"}))
+    assert b.engine.prepared[-1].settings.client_port == 5000
+
+
 def test_a_new_unit_joins_beside_a_wrong_option_as_the_others_are(bench):
     b, state = joining(bench)
     options = json.loads(app_bag(state)["options"])

@@ -194,6 +194,7 @@ class SnapshotActions:
         workload = self.context.workload
         taken, place = self._save(facts, UNVERIFIED_FOLDER)
         workload.keep_snapshot(taken.path, UNVERIFIED_FOLDER, 1)
+        self.context.reconciler.adopt_options(juju)
         proof = workload.verify_snapshot(wanted, juju.storage, taken.path)
         problem = self._compare(facts, proof)
         if not problem:
@@ -256,6 +257,7 @@ class SnapshotActions:
         if wanted is None:
             raise ActionRefused("the unit is not set up yet: wait until it is active")
         with self._find_source(event) as (source, warning):
+            self.context.reconciler.adopt_options(juju)
             proof = self.context.workload.verify_snapshot(wanted, juju.storage, source)
         _warn(event, warning)
         given = [event.params[name] for name in ("time", "revision", "id") if name in event.params]
@@ -290,6 +292,7 @@ class SnapshotActions:
         # Its time counts from when all is ready: to prepare large data takes long.
         with self._find_source(event) as (source, warning):
             options = self._read_restore_options(event, facts, order, source)
+            self.context.reconciler.adopt_options(juju)
             report = self.context.workload.prepare_restore(wanted, juju.storage, options)
         event.log(f"the snapshot is good: revision {report.revision}; stopping the members")
         order = replace(order, ordered_s=int(time.time()))
