@@ -124,3 +124,21 @@ def test_verify_foretells_the_restore_of_a_damaged_file(
     assert bool(verified) == bool(restored)
     if added == -32:  # a copied database
         assert bool(verified) == (lease == b"\x08")
+
+
+@pytest.mark.parametrize("output", ["simple", "json"])
+def test_verify_goes_on_after_a_snapshot_that_cannot_be_read(
+    output: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rows, builder = draw_rows(random.Random(0), 2, b"one"), SegmentBuilder(1, b"")
+    builder.add(rows, 1)
+    (tmp_path / name_segment(2, LAST)).write_bytes(builder.finish({}))
+    with (tmp_path / "sound.db").open("wb") as file:
+        write_database(file, [(form.KEY, export(rows, 0))])
+    words = ["archive", "-w", output, "--verify", str(tmp_path), f"{tmp_path}/gone.db"]
+    assert run(words) == 1
+    capsys.readouterr()
+    assert run([*words, str(tmp_path), f"{tmp_path}/sound.db"]) == 0
+    said = capsys.readouterr()
+    assert "sound.db" in said.out
+    assert "gone.db: No such file" in (said.err if output == "json" else said.out)

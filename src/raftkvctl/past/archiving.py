@@ -165,8 +165,10 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
         wanted = Continuation(folder, 0, 0, found.damaged)
         try:
             demand_end(path, wanted, reads_all=overlap or bool(found.foreign))
-        except UsageError as error:
-            lines.append(f"{path}: {str(error).removeprefix(f'{path}: ')}")
+        except (UsageError, OSError) as error:
+            lines.append(_describe_failure(path, error))
+            if options.output == "json":
+                _say(lines[-1])
         else:
             wanted.warn_if_unchecked(path)
             reaching.append(str(path))
@@ -189,6 +191,12 @@ def _verify(options: Options, folder: Path, snapshots: list[Path]) -> int:
             print(line)
     is_whole = bool(reaching) if snapshots else not gaps
     return 0 if is_whole and not found.damaged and not found.foreign else EXIT_ERROR
+
+
+def _describe_failure(snapshot: Path, error: Exception) -> str:
+    if isinstance(error, OSError) and str(error.filename) == str(snapshot):
+        return f"{snapshot}: {error.strerror}"
+    return f"{snapshot}: {str(error).removeprefix(f'{snapshot}: ')}"
 
 
 def _begin(client: Client, folder: Path, revision: int) -> Collector:
