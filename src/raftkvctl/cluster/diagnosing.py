@@ -16,16 +16,14 @@ from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.phases import read_part
 from kvclient.archive.times import format_time, read_time
 from raftkvctl import printing
+from raftkvctl.cluster.clocks import WRONG_CLOCK_MS, compare_clocks, find_usual_clock
 from raftkvctl.cluster.diagnosis import (
     DAY_MS,
-    WRONG_CLOCK_MS,
     MemberHistory,
     Problem,
-    compare_clocks,
     describe,
     find_new_starts,
     find_problems,
-    find_usual_clock,
     look_at_part,
 )
 from raftkvctl.cluster.reaching import connect_member

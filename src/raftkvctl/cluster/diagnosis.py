@@ -33,14 +33,12 @@ BULK_BYTES_PER_S: Final = 10_000_000
 BULK_ANSWER_BYTES: Final = 256 << 10
 """Somebody who reads so much, in answers so large, reads the same again and again."""
 STANDSTILL_US: Final = 1_000_000
+UNEXPLAINED_US: Final = 500_000
+"""Of a pause, beyond all that a member worked or waited for: more than the counters may be off."""
 NEW_WATCHERS: Final = 5000
 NEW_CONNECTIONS_PER_S: Final = 50
 """Of TLS each costs milliseconds of a core."""
 DELAYED: Final = 100
-WRONG_CLOCK_MS: Final = 5000
-SYNCHRONISED_MS: Final = 600_000
-"""A machine that starts with a wrong clock has the right time after so long."""
-SAME_START_MS: Final = 1000
 BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
@@ -265,90 +263,6 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     return sorted(problems, key=lambda p: (p.rank, p.cause.rank, p.began_ms - p.ended_ms))
 
 
-def find_usual_clock(members: Sequence[MemberHistory]) -> int:
-    """By how many milliseconds most members' clocks are ahead of who asks, who decides a tie."""
-    told = sorted(one.ahead_ms for one in members if one.ahead_ms is not None)
-    return min(told[(len(told) - 1) // 2], told[len(told) // 2], key=abs) if told else 0
-
-
-def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
-    """Name the clocks that differ from most others', and give their samples the time of these."""
-    usual_ms = find_usual_clock(members)
-    found = []
-    for member in members:
-        ahead_ms = member.ahead_ms - usual_ms if member.ahead_ms is not None else 0
-        if abs(ahead_ms) < WRONG_CLOCK_MS:
-            _correct_starts(member.samples)
-            continue
-        text = f"it is {abs(ahead_ms) / 1000:.0f} s {'ahead' if ahead_ms > 0 else 'behind'}"
-        found.append(Problem(CLOCK_WRONG, member.name, "", now_ms, now_ms, text, 1))
-        _correct_wrong(member.samples, ahead_ms, now_ms)
-    return found
-
-
-def _correct_wrong(samples: list[MemberSample], ahead_ms: int, now_ms: int) -> None:
-    """Give the samples of a clock that is wrong now the right time.
-
-    Before it was set, or the member started, it was right or just as wrong: whichever leaves the
-    shorter absence.
-    """
-    present, earlier = _split_present(samples, now_ms + ahead_ms)
-    since_ms = present[0].ended_ms - present[0].interval_ms - ahead_ms if present else now_ms
-    away_ms = since_ms + SAME_START_MS - (earlier[-1].ended_ms if earlier else 0)
-    if away_ms < 0 and away_ms + ahead_ms < 0:  # neither fits
-        was_right = any(sample.clock_jump_ms for sample in samples)
-    else:
-        was_right = away_ms >= 0 and not 0 <= away_ms + ahead_ms < away_ms
-    since_set = _list_since_set(samples, ahead_ms, now_ms)
-    is_restarted = since_set and not any(one.clock_jump_ms for one in present)
-    for sample in since_set if is_restarted else present if was_right else samples:
-        sample.ended_ms -= ahead_ms
-    samples.sort(key=_ENDED)
-
-
-def _list_since_set(samples: list[MemberSample], ahead_ms: int, now_ms: int) -> list[MemberSample]:
-    """Those since the clock was set, also of later runs; none unless it was set once, by its error."""
-    jumps = [one for one in samples if abs(one.clock_jump_ms) >= WRONG_CLOCK_MS]
-    if len(jumps) != 1 or abs(jumps[0].clock_jump_ms - ahead_ms) >= WRONG_CLOCK_MS:
-        return []
-    (jump,) = jumps
-    began_ms = jump.ended_ms - jump.clock_jump_ms - jump.uptime_ms
-    return [
-        one
-        for one in samples
-        if jump.ended_ms <= one.ended_ms <= now_ms + ahead_ms + GAP_MS
-        and abs(one.ended_ms - one.uptime_ms - began_ms) >= SAME_START_MS
-    ]
-
-
-def _split_present(
-    samples: Sequence[MemberSample], own_ms: int
-) -> tuple[list[MemberSample], list[MemberSample]]:
-    """Those since the member started or its clock was set, which shows ``own_ms``; and the others."""
-    first = bisect_left(samples, own_ms - GAP_MS, key=_ENDED)
-    end = bisect_right(samples, own_ms + GAP_MS, key=_ENDED)
-    for last in reversed(samples[first:end]):  # a clock that went back had this time before
-        began_ms = last.ended_ms - last.uptime_ms
-        parts: tuple[list[MemberSample], list[MemberSample]] = [], []
-        for one in samples:
-            parts[abs(one.ended_ms - one.uptime_ms - began_ms) >= SAME_START_MS].append(one)
-        if parts[0][-1].ended_ms <= own_ms + GAP_MS:
-            return parts
-    return [], list(samples)
-
-
-def _correct_starts(samples: list[MemberSample]) -> None:
-    """Give the first samples of a run the time that its clock was set to soon after."""
-    jumps = (one for one in samples if one.clock_jump_ms and one.uptime_ms <= SYNCHRONISED_MS)
-    for jump in sorted(jumps, key=attrgetter("uptime_ms")):
-        began_ms = jump.ended_ms - jump.clock_jump_ms - jump.uptime_ms
-        for one in samples:
-            is_of_run = abs(one.ended_ms - one.uptime_ms - began_ms) < SAME_START_MS
-            if is_of_run and one.uptime_ms < jump.uptime_ms:
-                one.ended_ms += jump.clock_jump_ms
-    samples.sort(key=_ENDED)
-
-
 def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
     """Restarts that no sample tells of yet."""
     text = "it has only just started"
@@ -503,7 +417,7 @@ def _look_at_start(sample: MemberSample, former: MemberSample | None) -> Iterato
         yield RESTART, "", UNKNOWN_ABSENCE, 0
     else:
         away_s = (sample.ended_ms - sample.uptime_ms - former.ended_ms) / 1000
-        yield RESTART, "", f"it was away for {max(away_s, 0):.0f} s", away_s
+        yield RESTART, "", f"it was away for up to {max(away_s, 0):.0f} s", away_s
 
 
 def _look(
@@ -548,8 +462,9 @@ def _look(
     if sample.commit_wait_us >= HUNG_COMMIT_US and not (found or is_explained):
         text = f"a commit of the store had not ended after {sample.commit_wait_us / 1e6:.0f} s"
         yield DISK_SLOW, "", text, sample.commit_wait_us
-    if not found and not is_explained and sample.memory_waiting < MEMORY_WAITING:
-        yield from _look_at_lateness(sample, former)
+    if not is_explained:
+        is_strained = bool(found) or sample.memory_waiting >= MEMORY_WAITING
+        yield from _look_at_lateness(sample, former, is_strained=is_strained)
 
 
 def _core_wait_us(sample: MemberSample) -> int:
@@ -572,13 +487,26 @@ def _waited_us(sample: MemberSample, former: MemberSample | None) -> int:
     return max(sample.lag_us, 0 if is_known else sample.worker_lag_us)
 
 
-def _look_at_lateness(sample: MemberSample, former: MemberSample | None) -> Iterator[Found]:
-    """For want of another cause. Who is stopped needs no processor, and waits for none."""
+def _unexplained_us(sample: MemberSample) -> int:
+    """What is left of the longest pause if all work and waiting of the interval fell into it.
+
+    Stolen time is a share of all cores, and may have been taken from few.
+    """
+    share = sample.cpu_own + sample.core_wait + 2 * sample.cpu_stolen + sample.memory_waiting
+    return sample.lag_us - share * sample.interval_ms - sample.sync_longest_us
+
+
+def _look_at_lateness(
+    sample: MemberSample, former: MemberSample | None, *, is_strained: bool
+) -> Iterator[Found]:
+    """Who is stopped needs no processor, and waits for none. ``is_strained``: a cause is known."""
     waited_us = _waited_us(sample, former)
     used_us = sample.cpu_own * sample.interval_ms + sample.collection_us
-    if sample.lag_us >= STANDSTILL_US and sample.core_wait and used_us < sample.lag_us / 2:
+    is_idle = not is_strained and used_us < sample.lag_us / 2
+    is_stopped = is_idle or _unexplained_us(sample) >= UNEXPLAINED_US
+    if sample.lag_us >= STANDSTILL_US and sample.core_wait and is_stopped:
         yield STOOD_STILL, "", f"it did nothing for {sample.lag_us / 1e6:.1f} s", sample.lag_us
-    elif waited_us >= LATE_US:
+    elif waited_us >= LATE_US and not is_strained:
         where = "" if sample.lag_us >= LATE_US else " in a worker process"
         yield UNCLEAR, "", f"requests waited up to {waited_us / 1000:.0f} ms{where}", waited_us
 
@@ -594,20 +522,20 @@ def _look_at_processor(
     if sample.cpu_stolen >= STOLEN and not is_stopped:
         yield STOLEN_CPU, "", f"{sample.cpu_stolen / 10:.0f} % went to others", sample.cpu_stolen
     elif former is not None and new_watchers >= NEW_WATCHERS:
-        yield WATCHES, "", f"{new_watchers} more than before; {late}", new_watchers
+        yield WATCHES, "", f"{new_watchers} more than before; {late}", waited_us
     elif sample.connections >= NEW_CONNECTIONS_PER_S * seconds and (
         sample.cpu_own + sample.core_wait >= BUSY or waited_us >= LATE_US / 4
     ):
         text = f"{sample.connections / seconds:.0f} a second; {late}"
-        yield CONNECTIONS, "", text, sample.connections
+        yield CONNECTIONS, "", text, waited_us
     elif sample.cpu_own >= BUSY or _reads_in_bulk(sample, seconds):
         calls = "".join(f"{one.calls / seconds:.0f} {one.method}, " for one in sample.calls[:2])
         sent = f"{sample.sent_bytes / seconds / 1e6:.0f} MB sent"
-        yield CLIENTS, "", f"per second: {calls}{sent}; {late}", sample.cpu_own
+        yield CLIENTS, "", f"per second: {calls}{sent}; {late}", waited_us
     elif _lacks_core(sample) and sample.lag_us >= LATE_US / 4:
         missing = sample.core_wait or sample.cpu_waiting
         share = f"a core was missing {missing / 10:.0f} % of the time"
-        yield OTHER_PROGRAMS, "", f"{share}; {late}", missing
+        yield OTHER_PROGRAMS, "", f"{share}; {late}", waited_us
 
 
 def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:

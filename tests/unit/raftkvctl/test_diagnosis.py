@@ -16,6 +16,7 @@ from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkvctl.__main__ import run
+from raftkvctl.cluster.clocks import compare_clocks
 from raftkvctl.cluster.diagnosing import END_MS, _as_json, _clock, find_span, list_known
 from raftkvctl.cluster.diagnosis import (
     BEHIND,
@@ -30,7 +31,6 @@ from raftkvctl.cluster.diagnosis import (
     Cause,
     MemberHistory,
     Problem,
-    compare_clocks,
     describe,
     find_problems,
     look_at_part,
@@ -108,6 +108,13 @@ CASES = {
                "m1 stood still"),
     "frozen on a busy host": ({"lag_us": 4_000_000, "cpu_own": 20, "cpu_stolen": 120, "core_wait": 2},
                               "m1 stood still"),
+    "frozen beside other programs": ({"lag_us": 3_000_000, "cpu_stolen": 20, "core_wait": 351},
+                                     "m1 stood still"),
+    "frozen, and clients connect again": ({"lag_us": 4_000_000, "connections": 600, "core_wait": 2},
+                                          "m1 stood still"),
+    "frozen while busy": ({"lag_us": 3_000_000, "cpu_own": 390, "core_wait": 2}, "m1 stood still"),
+    "starved": ({"lag_us": 3_000_000, "core_wait": 620},
+                "other programs kept the processors of m1 busy"),
     "handshakes": ({"connections": 2000, "cpu_own": 980, "lag_us": 300_000, "core_wait": 300},
                    "clients opened very many connections to m1"),
     "handshakes on a shared core": ({"connections": 600, "cpu_own": 530, "core_wait": 450},
@@ -134,6 +141,20 @@ def test_the_cause_comes_first(name: str) -> None:
     lasts = 1 if name == "watches" else 4  # they are opened once
     assert first.ended_ms == first.began_ms + lasts * STEP_MS
     assert len(describe(first, str)) >= 3
+
+
+@pytest.mark.parametrize("load", ["core_wait", "cpu_own", "connections"])
+def test_the_longest_wait_is_told_not_that_of_the_highest_load(load: str) -> None:
+    members = cluster(lag_us=300_000, **{load: 990})
+    members[0].samples[11] = quiet(11, lag_us=900_000, **{load: 850})
+    (problem,) = find_problems(members)
+    assert problem.evidence.endswith("requests waited up to 900 ms")
+
+
+@pytest.mark.parametrize(("memory_waiting", "is_told"), [(60, True), (800, False)])
+def test_a_little_want_of_memory_hides_no_pause(memory_waiting: int, *, is_told: bool) -> None:
+    members = cluster(lag_us=4_000_000, core_wait=2, memory_waiting=memory_waiting)
+    assert ("m1 stood still" in [one.title for one in find_problems(members)]) == is_told
 
 
 def test_a_busy_member_may_have_no_calls_of_version_3() -> None:
@@ -190,7 +211,7 @@ def test_a_restart_tells_how_long_the_member_was_away() -> None:
         sample.ended_ms += 60_000
     (problem,) = find_problems(members)
     assert problem.title == "m1 was restarted"
-    assert problem.evidence == "it was away for 60 s"
+    assert problem.evidence == "it was away for up to 60 s"
     assert problem.began_ms == members[0].samples[11].ended_ms, "--at finds it within that time"
 
 
@@ -390,7 +411,7 @@ def test_samples_of_earlier_days_make_no_absence_longer(seed: int, tmp_path: Pat
         away_s = starts[problem.ended_ms]
         stopped_ms = problem.ended_ms - step_ms - 1000 * away_s
         assert problem.began_ms >= stopped_ms
-        if problem.evidence != f"it was away for {away_s} s":
+        if problem.evidence != f"it was away for up to {away_s} s":
             assert problem.evidence == UNKNOWN_ABSENCE
             assert stopped_ms < now_ms - DAY_MS
 
@@ -432,7 +453,7 @@ def test_a_start_with_a_wrong_clock_makes_no_absence(
     members = [MemberHistory("m1", 1, sorted(samples, key=lambda one: one.ended_ms), ahead_ms=0)]
     assert not compare_clocks(members, samples[-1].ended_ms)
     found = [(p.evidence, p.ended_ms) for p in find_problems(members) if p.cause is RESTART]
-    assert found == ([] if is_new else [("it was away for 60 s", quiet(0).ended_ms)])
+    assert found == ([] if is_new else [("it was away for up to 60 s", quiet(0).ended_ms)])
 
 
 def test_the_day_is_not_read_again_for_each_missed_heartbeat() -> None:
