@@ -253,7 +253,7 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
         problems += _join(member, names, late)
     busy = [one for one in problems if one.cause in PROCESSOR]
     standstills = [
-        (member.name, [one.ended_ms for one in member.samples if one.lag_us >= STANDSTILL_US])
+        (member.name, [one for one in member.samples if one.lag_us >= STANDSTILL_US])
         for member in members
     ]
     problems = [one for one in problems if not _is_starved(one, busy, standstills)]
@@ -314,11 +314,13 @@ def _join_shared(problems: Iterable[Problem]) -> list[Problem]:
 
 
 def _is_starved(
-    problem: Problem, busy: Sequence[Problem], standstills: Sequence[tuple[str, Sequence[int]]]
+    problem: Problem,
+    busy: Sequence[Problem],
+    standstills: Sequence[tuple[str, Sequence[MemberSample]]],
 ) -> bool:
     """Whether one of two members was only too late to answer or to listen, for want of a processor.
 
-    ``standstills``: when each member noted one, in order.
+    ``standstills``: the samples in which each member noted one, in order.
     """
     causes: tuple[Cause, ...]
     if problem.evidence == NO_HEARTBEAT:
@@ -328,16 +330,28 @@ def _is_starved(
     else:
         return False
     first_ms, last_ms = problem.began_ms - GAP_MS, problem.ended_ms + GAP_MS
-    return any(
-        name in ends and bisect_left(times, first_ms) < bisect_right(times, last_ms)
-        for name, times in standstills
-    ) and any(
+    theirs = (samples for name, samples in standstills if name in ends)
+    return _is_covered(problem, theirs) and any(
         one.began_ms <= last_ms
         and first_ms <= one.ended_ms
         and one.member in ends
         and one.cause in causes
         for one in busy
     )
+
+
+def _is_covered(problem: Problem, standstills: Iterable[Sequence[MemberSample]]) -> bool:
+    """Whether no moment of a problem is far from a standstill: a short one explains no long one."""
+    spans: list[tuple[int, int]] = []
+    for samples in standstills:
+        first = bisect_left(samples, problem.began_ms - GAP_MS, key=_ENDED)
+        end = bisect_right(samples, problem.ended_ms + GAP_MS, key=_ENDED)
+        spans += [(one.ended_ms - one.interval_ms, one.ended_ms) for one in samples[first:end]]
+    until_ms = problem.began_ms
+    for began_ms, ended_ms in sorted(spans):
+        if began_ms - GAP_MS <= until_ms:
+            until_ms = max(until_ms, ended_ms + GAP_MS)
+    return until_ms >= problem.ended_ms
 
 
 class _Usual:

@@ -204,6 +204,31 @@ def test_a_short_pause_of_a_member_is_no_slow_network(
     assert titles == ["the network between m1 and m2 was slow or lost packets"] * is_blamed
 
 
+@pytest.mark.parametrize("peer", [PeerSample(2), PeerSample(2, 300_000, 400_000)])
+@pytest.mark.parametrize(
+    ("pauses", "is_told"),
+    [((4,), True), ((12,), True), ((20,), True), ((4, 20), True), ((4, 8, 12, 16, 20), False)],
+)
+def test_a_pause_hides_no_bad_link_that_lasts_longer(
+    peer: PeerSample, pauses: tuple[int, ...], *, is_told: bool
+) -> None:
+    members = cluster()
+    for sample in members[0].samples[4:21]:
+        sample.peers[0] = peer
+    for number in pauses:
+        members[1].samples[number] = quiet(number, peers=[], lag_us=2_000_000, core_wait=2)
+    assert any(one.other == "m2" for one in find_problems(members)) == is_told
+
+
+def test_one_long_pause_is_no_bad_link() -> None:
+    members = cluster()
+    for sample in members[0].samples[4:21]:
+        sample.peers[0] = PeerSample(2)
+    pause = quiet(20, peers=[], interval_ms=85_000, lag_us=84_000_000, core_wait=2)
+    members[1].samples[4:21] = [pause]
+    assert [one.title for one in find_problems(members)] == ["m2 stood still"]
+
+
 def test_a_restart_tells_how_long_the_member_was_away() -> None:
     members = cluster()
     for number, sample in enumerate(members[0].samples[12:]):
