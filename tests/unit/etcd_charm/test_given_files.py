@@ -50,6 +50,23 @@ def test_a_truncated_snapshot_is_named_with_what_to_do(tmp_path, kept):
         snapshots.unpack_content(source, tmp_path)
 
 
+@pytest.mark.parametrize("older", ["before-copy-1-revision-2.db", "snap/01.snap.db", "snap/db"])
+def test_an_older_snapshot_in_a_data_directory_is_not_taken_for_its_data(tmp_path, older):
+    for name in ("wal/01.wal", older):
+        file = tmp_path / "data/member" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text("content")
+    backup = snapshots.keep_backup(tmp_path / "data", tmp_path)
+    with pytest.raises(NeedsOperator, match="a data directory, not a snapshot"):
+        snapshots.unpack_content(backup, tmp_path)
+
+
+def test_a_snapshot_beside_a_data_directory_is_taken(tmp_path):
+    files = {"member/wal/01.wal": b"log", "member/old.db": b"old", "snapshot.db": b"new"}
+    source = pack(tmp_path / "s.tar.gz", **files)
+    assert snapshots.unpack_content(source, tmp_path).database.read_bytes() == b"new"
+
+
 def test_version_2_keys_are_read_before_anything_stops(tmp_path):
     source = pack(tmp_path / "s.tar.gz", **{"snapshot__db": b"db", "v2-keys__json": b'{"a"'})
     with pytest.raises(NeedsOperator, match=r"v2-keys\.json in the snapshot is no JSON"):

@@ -194,6 +194,7 @@ def _unpack_archive(
 ) -> SnapshotContent:
     with tarfile.open(source) as archive:
         files = [member for member in archive if member.isfile()]
+        files = _leave_out_data(source, files)
         v2 = next((m for m in files if Path(m.name).name == V2_KEYS), None)
         files = [member for member in files if member is not v2]
         databases = [m for m in files if Path(m.name).name.endswith(("snapshot.db", ".db"))]
@@ -208,6 +209,22 @@ def _unpack_archive(
     if keys is not None:
         _check_keys(keys)
     return SnapshotContent(database, keys)
+
+
+def _leave_out_data(source: Path, files: list[tarfile.TarInfo]) -> list[tarfile.TarInfo]:
+    """Return the files outside members' directories: a snapshot in one is older than its data.
+
+    Raises:
+        NeedsOperator: there is such a directory, and no database beside it.
+    """
+    paths = {file: Path(file.name) for file in files}
+    members = {path.parent.parent for path in paths.values() if path.match("wal/*.wal")}
+    rest = [file for file in files if members.isdisjoint(paths[file].parents)]
+    if members and not any(file.name.endswith(".db") for file in rest):
+        raise NeedsOperator(
+            f"{source} is an archive of a data directory, not a snapshot: see list-snapshots"
+        )
+    return rest
 
 
 def _check_keys(file: Path) -> None:
