@@ -60,6 +60,8 @@ OWN_WORDS = (
         "reset the option to keep it; `raftkvctl standby retire` on a unit gives it up",
     ),
     ("`standby status`", "juju status"),
+    ("raftkvctl standby status shows", "juju status shows"),
+    ("`etcdctl alarm disarm`", "the action alarm-disarm (without Juju: etcdctl alarm disarm)"),
     ("--quota-backend-bytes", "option quota"),
     ("--follow", "the option follow"),
     ("ClientTLS(ca_file=...)", "ca-certificate in the secret of the option follow"),

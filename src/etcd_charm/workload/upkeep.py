@@ -11,6 +11,7 @@ from pathlib import Path
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.workload.admin import Admin, ask_revision, set_role
+from etcd_charm.workload.cluster_view import reword
 from etcd_charm.workload.engines.interface import Fingerprint, Maintenance
 from etcd_charm.workload.machine import host
 from etcdwire import messages
@@ -146,7 +147,7 @@ class Upkeep(Maintenance):
         except host.ProgramFailed as error:
             reason = str(error).rpartition("Error: ")[2]
             raise Retry(reason.replace("--since=", "since=").replace("--at=", "at=")) from error
-        return RETRY_NOTICE.sub("", text).rstrip("\n")
+        return reword(RETRY_NOTICE.sub("", text)).rstrip("\n")
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
         self.read_revision(url)  # a short call goes first, as in `compact`

@@ -23,12 +23,15 @@ from etcd_charm.cluster.steps import Plan, RestartMember, WokenBy
 from etcd_charm.reconcile.relations.bags import Issued, encode_issued
 from etcd_charm.reconcile.relations.following import decode_followed
 from etcd_charm.workload import cluster_view
+from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.certificates import make_key
 from etcd_charm.workload.engines.config_files import list_follow_options
 from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.key_files import KeyFiles
+from etcd_charm.workload.upkeep import Upkeep
 from raftkv.replica.state.standby import HOLDS_DATA, START_ANEW
 from raftkv.server.following import follower, lookout, switch
+from raftkvctl.cluster import diagnosis
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member
 from tests.unit.etcd_charm.test_decisions import view as view_of
@@ -222,3 +225,15 @@ def test_advice_of_the_engine_names_options_and_actions_instead_of_flags(said):
     assert "--" not in text
     assert "data directories" not in text
     assert "option " in text or "action promote with force=true" in text
+
+
+@pytest.mark.parametrize("said", [switch.ETCD_LEFT, lookout.MARKED, follower.DATA_LOST])
+def test_advice_for_a_stopped_etcd_names_the_action(said):
+    assert "the action alarm-disarm" in cluster_view.reword(said)
+
+
+def test_a_diagnosis_names_options_instead_of_flags(paths, tmp_path):
+    program = tmp_path / "raftkvctl"
+    program.write_text(f"#!/bin/sh\necho '{diagnosis.RETIRED.remedy}'\n")
+    program.chmod(0o755)
+    assert "in the option follow" in Upkeep(Admin(paths), program).diagnose([], since="1h", at="")

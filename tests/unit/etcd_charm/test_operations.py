@@ -368,6 +368,14 @@ def test_a_standby_that_is_being_filled_refuses_what_needs_its_data(bench, actio
         run_action(b, action, state)
 
 
+def test_an_etcd_that_a_promotion_stopped_says_why_it_does_not_compact(bench):
+    b, state = with_three(bench)
+    view = replace(b.engine.cluster.view(), is_fenced=True)
+    b.engine.look = lambda *_: view
+    with pytest.raises(testing.ActionFailed, match="a standby took over"):
+        run_action(b, "compact", state)
+
+
 def test_a_standby_warns_of_a_certificate_whose_user_it_lacks(bench):
     b, state = with_three(bench)
     make_standby(b, "following")

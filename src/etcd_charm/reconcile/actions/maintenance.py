@@ -54,7 +54,10 @@ class MaintenanceActions:
         revision = read_revision(event)
         _, facts = self.context.observe()
         demand_filled(facts)
-        urls = list_urls(demand_view(facts))
+        view = demand_view(facts)
+        if view.is_fenced:
+            raise ActionRefused(f"nothing was compacted: this cluster {status.FENCED}")
+        urls = list_urls(view)
         physical = bool(event.params.get("physical", False))
         revision = self.context.workload.maintenance.compact(urls, revision, physical=physical)
         event.set_results({"output": f"compacted revision {revision}", "revision": str(revision)})
