@@ -249,8 +249,9 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     names = {member.member_id: member.name for member in members}
     late = {one.member_id: [s for s in one.samples if s.lag_us >= LATE_US] for one in members}
     problems: list[Problem] = []
+    trips = _find_usual_trips(members)
     for member in members:
-        problems += _join(member, names, late)
+        problems += _join(member, _Usual(member, trips), names, late)
     busy = [one for one in problems if one.cause in PROCESSOR]
     standstills = [
         (member.name, [one for one in member.samples if one.lag_us >= STANDSTILL_US])
@@ -357,18 +358,24 @@ def _is_covered(problem: Problem, standstills: Iterable[Sequence[MemberSample]])
 class _Usual:
     """What a member's disk and network need in quiet times: the fastest tenth of the intervals."""
 
-    def __init__(self, samples: Sequence[MemberSample]) -> None:
-        self.sync_us = _low([one.sync_mean_us for one in samples if one.syncs])
-        trips: dict[int, list[int]] = {}
-        for sample in samples:
-            for peer in sample.peers:
-                if peer.mean_us:
-                    trips.setdefault(peer.member_id, []).append(peer.mean_us)
-        self._trips = {member_id: _low(values) for member_id, values in trips.items()}
+    def __init__(self, member: MemberHistory, trips: Mapping[frozenset[int], int]) -> None:
+        self.sync_us = _low([one.sync_mean_us for one in member.samples if one.syncs])
+        self._own_id, self._trips = member.member_id, trips
 
     def trip_us(self, member_id: int) -> int:
         """A round trip to a member; 0 where none was measured."""
-        return self._trips.get(member_id, 0)
+        return self._trips.get(frozenset((self._own_id, member_id)), 0)
+
+
+def _find_usual_trips(members: Sequence[MemberHistory]) -> dict[frozenset[int], int]:
+    """By the two ends of a link. Only a leader measures: a new one may never have seen it fast."""
+    trips: dict[frozenset[int], list[int]] = {}
+    for member in members:
+        for peer in chain.from_iterable(sample.peers for sample in member.samples):
+            if peer.mean_us:
+                ends = frozenset((member.member_id, peer.member_id))
+                trips.setdefault(ends, []).append(peer.mean_us)
+    return {ends: _low(values) for ends, values in trips.items()}
 
 
 def _low(values: list[int]) -> int:
@@ -376,12 +383,14 @@ def _low(values: list[int]) -> int:
 
 
 def _join(
-    member: MemberHistory, names: Mapping[int, str], late: Mapping[int, Sequence[MemberSample]]
+    member: MemberHistory,
+    usual: _Usual,
+    names: Mapping[int, str],
+    late: Mapping[int, Sequence[MemberSample]],
 ) -> list[Problem]:
     """Intervals with the same cause as one problem. ``late``: the samples in which each member was."""
     open_ones: dict[tuple[Cause, str], Problem] = {}
     found: list[Problem] = []
-    usual = _Usual(member.samples)
     former: MemberSample | None = None
     for sample in member.samples:
         if former is not None and _lacks_next(former, sample.interval_ms, member.samples):

@@ -220,6 +220,15 @@ def test_a_pause_hides_no_bad_link_that_lasts_longer(
     assert any(one.other == "m2" for one in find_problems(members)) == is_told
 
 
+def test_a_former_leader_knows_what_is_usual_for_a_link() -> None:
+    members = cluster()
+    for number in range(12, 24):
+        members[0].samples[number] = quiet(number, leader_id=2, peers=[])
+        members[1].samples[number] = quiet(number, leader_id=2, peers=[PeerSample(1, 80_000)])
+    (problem,) = find_problems(members)
+    assert problem.title.startswith("the network between m2 and m1 was slow")
+
+
 def test_one_long_pause_is_no_bad_link() -> None:
     members = cluster()
     for sample in members[0].samples[4:21]:
