@@ -365,6 +365,8 @@ class Standby:
         """What is said of a promotion is true, unless another member went on with it."""
         assert isinstance(result, float) or "AssertionError" not in result.message, result
         assert VOID.message not in str(result), "that tells an operator nothing"
+        if isinstance(result, ApiError) and result.code == Code.UNAVAILABLE:
+            assert "may still take over" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
         elif "could not finish" in result.message:

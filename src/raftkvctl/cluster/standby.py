@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -27,6 +27,10 @@ NO_LEADER: Final = "the member that answers knows no leader, so this may be out 
 MAY_RETIRE: Final = (
     "the request was sent, so this cluster may have retired or may still retire: `standby status` tells. "
     "At a member whose disk is full the request waits until there is room"
+)
+MAY_TAKE_OVER: Final = (
+    "the request was sent, so this cluster may have taken over or may still take over, also after a "
+    "restart: `standby status` tells once it has a quorum"
 )
 _STANDBY_PHASES: Final = ("copying", "following")
 _Answer = TypeVar("_Answer", bound=Message)
@@ -146,14 +150,13 @@ def _find_reader(options: Options, first: _Member) -> _Member:
 
 
 def _ask_reader(
-    options: Options, method: bytes, request: Message, response: type[_Answer]
+    options: Options, first: _Member, method: bytes, request: Message, response: type[_Answer]
 ) -> _Answer:
     """Ask the member that reads the primary; while a leader is elected there is none.
 
     It is the client's only endpoint: each of several would have only its share of the time.
     """
     patient = replace(options, timeout_s=max(options.timeout_s, PROMOTE_TIMEOUT_S))
-    first = _ask_first(options)
     deadline = time.monotonic() + max(options.timeout_s, ELECTION_S)
     while True:
         try:
@@ -200,20 +203,34 @@ def _describe(answer: m.StandbyStatusResponse) -> list[str]:
     return lines
 
 
+@contextmanager
+def _explain_unanswered(advice: str) -> Iterator[None]:
+    """Add advice to the error of a request that may take effect, unless a standby gave its own."""
+    try:
+        yield
+    except Unavailable as error:
+        if not error.is_ambiguous or "this standby" in error.message.lower():
+            raise
+        text = f"{error.message}: {advice}"
+        raise Unavailable(text, error.endpoint, is_ambiguous=True) from None
+
+
 def _promote(options: Options, arguments: argparse.Namespace) -> int:
     if arguments.dry_run and arguments.force:
         raise UsageError("say either --dry-run or --force, which asks nobody")
     if arguments.dry_run:
         return _rehearse(options)
-    request = m.PromoteRequest(arguments.force)
-    answer = _ask_reader(options, b"Promote", request, m.PromoteResponse)
+    first, request = _ask_first(options), m.PromoteRequest(arguments.force)
+    with _explain_unanswered(MAY_TAKE_OVER):
+        answer = _ask_reader(options, first, b"Promote", request, m.PromoteResponse)
     text = f"Promoted: this cluster has the primary's changes up to revision {answer.revision}"
     printing.show(options, answer, lambda: print(text))
     return 0
 
 
 def _rehearse(options: Options) -> int:
-    answer = _ask_reader(options, b"Rehearse", m.RehearseRequest(), m.RehearseResponse)
+    first = _ask_first(options)
+    answer = _ask_reader(options, first, b"Rehearse", m.RehearseRequest(), m.RehearseResponse)
     users = f"{answer.users} came along, and are asked for" if answer.users else "none"
     if answer.users and not answer.is_auth_enabled:
         users = f"{answer.users} came along, and are not asked for: auth is off"
@@ -229,14 +246,8 @@ def _rehearse(options: Options) -> int:
 
 def _retire(options: Options, _: argparse.Namespace) -> int:
     urls = tuple(member.url for member in _ask_endpoints(options, _ask_first(options)))
-    with connect(replace(options, endpoints=urls)) as client:
-        try:
-            answer = call_when_prepared(client, b"Retire", m.RetireRequest(), m.RetireResponse)
-        except Unavailable as error:
-            if not error.is_ambiguous:
-                raise
-            text = f"{error.message}: {MAY_RETIRE}"
-            raise Unavailable(text, error.endpoint, is_ambiguous=True) from None
+    with connect(replace(options, endpoints=urls)) as client, _explain_unanswered(MAY_RETIRE):
+        answer = call_when_prepared(client, b"Retire", m.RetireRequest(), m.RetireResponse)
     text = "Retired: this cluster takes no writes; with --follow it is filled from another one"
     printing.show(options, answer, lambda: print(text))
     return 0

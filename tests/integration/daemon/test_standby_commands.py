@@ -14,6 +14,7 @@ from raftkvctl.options import Options, connect
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import ROOT
 from tests.kit.servers import Cluster, free_ports
+from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
 
@@ -113,3 +114,22 @@ def test_a_cluster_that_has_retired_says_so_without_a_login(
         assert standby_command(cluster, "retire", "--user=root:secret") == 0
         assert standby_command(cluster, "status") == 0
         assert "retired: another cluster took over" in capsys.readouterr().out
+
+
+def test_a_promotion_without_an_answer_may_take_effect(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, Switchboard(cluster.endpoints[0]) as board:
+        board.switch(cluster.endpoints[0], when=lambda sent: b"Promote" in sent)
+        assert run(["--endpoints", board.url, "standby", "promote"]) == 1
+        assert "may still take over" in capsys.readouterr().err
+
+
+def test_a_promotion_that_is_refused_during_a_copy_takes_no_effect(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Cluster("raftkv", tmp_path) as primary:
+        primary.kill()
+        with standby_of(primary, tmp_path / "standby") as standby:
+            assert standby_command(standby, "promote") == 1
+    assert "being filled from its primary, try again later\n" in capsys.readouterr().err

@@ -57,7 +57,8 @@ GIVEN_UP: Final = "a promotion was not completed: the primary takes writes again
 RETIRED: Final = "the primary has retired, {} took over: follow that one"
 MARKED: Final = (
     "the primary has retired for another standby, unless that one's promotion fails: follow it if it takes "
-    "writes. Only if it was lost before that, let the primary go on with `etcdctl alarm disarm`"
+    "writes. Only if it was lost for good before that, let the primary go on with "
+    "`etcdctl alarm disarm`"
 )
 """An etcd has the same alarm during a promotion and after it."""
 NO_SUCCESSOR: Final = (

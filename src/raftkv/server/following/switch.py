@@ -59,6 +59,11 @@ ETCD_LEFT: Final = (
     "it goes on once this standby reaches it again; until then, unless a standby took over, run "
     "`etcdctl alarm disarm` there"
 )
+PENDING: Final = (
+    "This standby may still take over, also after a restart or once it has a quorum again, so leave the "
+    "primary stopped"
+)
+"""The command may be in a member's log, and nobody asks the primary again when it is committed."""
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -99,7 +104,7 @@ class Switch(threading.Thread):
         except _ReplacedError:
             result = NOT_HERE.copy()
         except UnconfirmedError as problem:
-            text = f"{problem}. See `standby status` in a moment"
+            text = f"{problem}. {PENDING}. See `standby status` in a moment"
             result = RequestError(Code.UNAVAILABLE, f"raftkv: {text}")
         except (KvClientError, NotAppliedError, DamagedDatabaseError, OSError) as problem:
             text = f"raftkv: not promoted{self._describe_primary()}: {problem}"
