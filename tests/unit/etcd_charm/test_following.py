@@ -10,7 +10,7 @@ import yaml
 from cryptography.hazmat.primitives import serialization
 
 from etcd_charm.cluster.facts import StandbyView
-from etcd_charm.cluster.interfaces.access import GUARDED, UNKNOWN, decide_access
+from etcd_charm.cluster.interfaces.access import GUARDED, OFF, UNKNOWN, decide_access
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import (
     Level,
@@ -188,6 +188,16 @@ def test_a_cluster_lets_in_no_limited_users_before_it_follows():
     assert decide(replace(facts, access=UNKNOWN)).steps == (RestartMember("c2"),)
     promoted = replace(facts, access=UNKNOWN, view=replace(view, is_promoted=True, is_empty=False))
     assert decide_access(promoted).step is not None
+
+
+@pytest.mark.parametrize("access", ["", OFF])
+@pytest.mark.parametrize("phase", ["copying", "following", "handing-over", "retired"])
+def test_a_cluster_in_plain_http_stays_so_while_it_takes_no_writes(phase, access):
+    view = view_of(member(0), standby=StandbyView(phase, "http://a:1"))
+    facts = facts_of(view=view, is_leader=True, access=access)
+    assert decide_access(facts).record == UNKNOWN
+    plain = replace(facts, settings=replace(facts.settings, tls=False))
+    assert decide_access(plain).record is None
 
 
 def test_users_of_a_primary_count():

@@ -17,7 +17,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import Final
 
-from etcd_charm.cluster.facts import Access, DataState, Facts, UserSpec
+from etcd_charm.cluster.facts import Access, DataState, Facts, StandbyView, UserSpec
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import KeepAccess
 from etcdwire.data_classes import frozen
@@ -108,9 +108,7 @@ def decide_access(facts: Facts) -> AccessDecision:
     if not facts.is_leader or facts.view is None or not facts.view.has_quorum:
         return AccessDecision()
     if facts.view.standby is not None:
-        # It takes no changes, and has the users of its primary: they are seen to afterwards.
-        record = GUARDED if facts.view.standby.has_auth else UNKNOWN
-        return AccessDecision(record=None if facts.access == record else record)
+        return _decide_for_standby(facts, facts.view.standby)
     if is_about_to_follow(facts):
         return AccessDecision(record=None if facts.access == UNKNOWN else UNKNOWN)
     access = choose_access(facts)
@@ -126,6 +124,17 @@ def decide_access(facts: Facts) -> AccessDecision:
         # record for the truth, because the option is what it was.
         return AccessDecision(record=UNKNOWN)
     return AccessDecision(KeepAccess(access), wanted)
+
+
+def _decide_for_standby(facts: Facts, standby: StandbyView) -> AccessDecision:
+    """It takes no changes, and has the users of its primary: they are seen to afterwards.
+
+    One in plain http keeps its record, because any other would restart its members with TLS.
+    """
+    if not standby.has_auth and not must_serve_tls(facts.settings, facts.access):
+        return AccessDecision()
+    record = GUARDED if standby.has_auth else UNKNOWN
+    return AccessDecision(record=None if facts.access == record else record)
 
 
 def is_about_to_follow(facts: Facts) -> bool:
