@@ -23,6 +23,8 @@ ROUND_TRIP_BUCKETS_S: Final = tuple(0.0001 * 2**n for n in range(16))
 """etcd's: 0.1 ms to 3.2768 s."""
 CALL_BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """etcd's, which are those of Prometheus' libraries."""
+OVERLAP_S: Final = 3.0
+"""Longer than between two rounds of reads, and shorter than a sample, which needs a round trip."""
 SAMPLES_MAX: Final = 600
 """Round trips kept per peer: a minute of heartbeats at etcd's default."""
 
@@ -140,6 +142,13 @@ class PeerFigures:
     send_failures: int = 0
     beat_sent_at: float = 0.0
     """When the heartbeat that is still unanswered left; 0 when none is."""
+    last_round: int = 0
+    """Of reads, that a heartbeat has carried."""
+    timed_round: int = 0
+    """The one whose answer is waited for; 0 when none is."""
+    round_sent_at: float = 0.0
+    overlaps_until: float = 0.0
+    """So long, several heartbeats count as being on their way at once."""
     append_sent_at: float = 0.0
     """When the append that is waited for left; 0 when none is."""
     append_last: Index = Index(0)
@@ -150,6 +159,30 @@ class PeerFigures:
     def forget_unanswered(self) -> None:
         """An answer over a later connection, or in a later term, does not tell how long the way is."""
         self.beat_sent_at = self.append_sent_at = 0.0
+        self.timed_round = 0
+
+    def begin_trip(self, round_id: int, now_s: float) -> None:
+        """A heartbeat leaves."""
+        self.beat_sent_at = self.beat_sent_at or now_s
+        if round_id and round_id != self.last_round:
+            self.last_round = round_id
+            if not self.timed_round:
+                self.timed_round, self.round_sent_at = round_id, now_s
+
+    def end_trip(self, round_id: int, now_s: float) -> float | None:
+        """A heartbeat was answered: after how many seconds, if that is known.
+
+        The first that left since the last answer counts. Where several are on their way, that is
+        a later one than was answered: then only the number of a round of reads tells.
+        """
+        sent_at, self.beat_sent_at = self.beat_sent_at, 0.0
+        if 0 < self.timed_round <= round_id:
+            timed, self.timed_round = self.timed_round, 0
+            if timed == round_id and not 0 < sent_at <= self.round_sent_at:
+                self.overlaps_until = now_s + OVERLAP_S
+                return now_s - self.round_sent_at
+            self.overlaps_until = 0.0
+        return now_s - sent_at if sent_at and now_s >= self.overlaps_until else None
 
 
 @changeable

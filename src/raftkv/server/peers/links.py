@@ -330,7 +330,7 @@ class PeerLink(asyncio.Protocol):
         if type(message) is Append:
             self._note_append(message)
         elif type(message) is Heartbeat:
-            self._figures.beat_sent_at = self._figures.beat_sent_at or time.monotonic()
+            self._figures.begin_trip(message.round_id, time.monotonic())
         elif type(message) is Commit and self._held.hold(message, self._loop.time()):
             if self._held_timer is None:
                 self._held_timer = self._loop.call_later(HELD_S, self._send_held)

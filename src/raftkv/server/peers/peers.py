@@ -275,7 +275,7 @@ class Peers:
         received: list[Input] = []
         for message in messages:
             if type(message) is HeartbeatReply:
-                self._note_round_trip(sender)
+                self._note_round_trip(sender, message.round_id)
             elif type(message) is AppendReply:
                 self._note_append(sender, message.match)
             elif type(message) is Append:
@@ -291,12 +291,10 @@ class Peers:
             received.append(PeerMessage(sender, message))
         self._owner.feed_messages(received)
 
-    def _note_round_trip(self, sender: MemberId) -> None:
-        """A heartbeat was answered: the one that waited longest, so a slow peer is not flattered."""
+    def _note_round_trip(self, sender: MemberId, round_id: int) -> None:
         peer = self.figures.peer(sender)
-        if peer.beat_sent_at:
-            elapsed = time.monotonic() - peer.beat_sent_at
-            peer.beat_sent_at = 0.0
+        elapsed = peer.end_trip(round_id, time.monotonic())
+        if elapsed is not None:
             peer.round_trip.observe(elapsed)
             peer.samples.append((time.time(), elapsed))
             self._note_distance(sender, peer)
