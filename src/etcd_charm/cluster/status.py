@@ -40,7 +40,7 @@ PROMOTED = (
 )
 FENCED = (
     "takes no writes: a standby took over, or tried to. If it takes writes, remove this; run "
-    "alarm-disarm only if it is lost"
+    "alarm-disarm only if it is lost for good"
 )
 """etcd has the same alarm during a promotion and after it."""
 KEEPS_RUNNING = "the cluster keeps running with its former settings"

@@ -238,7 +238,7 @@ def test_an_etcd_that_was_taken_over_says_so_and_warns_of_alarm_disarm():
         assert report.level is Level.BLOCKED
         assert report.message.startswith("takes no writes: a standby took over, or tried to")
         assert "If it takes writes, remove this" in report.message
-        assert report.message.endswith("alarm-disarm only if it is lost")
+        assert report.message.endswith("alarm-disarm only if it is lost for good")
 
 
 def test_a_learner_says_how_far_it_is():
