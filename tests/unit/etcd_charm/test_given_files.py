@@ -1,5 +1,6 @@
 """Files and folders that people name: truncated, mistaken for each other, or without room."""
 
+import gzip
 import io
 import os
 import shutil
@@ -134,6 +135,34 @@ def test_a_truncated_etcd_is_named(tmp_path):
     archive.write_bytes(archive.read_bytes()[:40_000])
     with pytest.raises(NeedsOperator, match="the resource etcd is damaged"):
         engine_etcd.unpack_programs(archive, "etcd", tmp_path)
+
+
+def spoil(archive: Path, old: bytes, new: bytes) -> Path:
+    """Change bytes of an archive so that only its checksum tells."""
+    stored = gzip.compress(gzip.decompress(archive.read_bytes()), compresslevel=0)
+    archive.write_bytes(stored.replace(old, new))
+    return archive
+
+
+@pytest.mark.parametrize(("old", "new"), [(b"1000", b"9000"), (b"v2-keys", b"v3-keys")])
+def test_a_snapshot_with_a_wrong_checksum_is_refused(tmp_path, old, new):
+    files = {"snapshot.db": b"db", "v2-keys.json": b'{"value": "1000"}'}
+    source = spoil(pack(tmp_path / "s.tar.gz", **files), old, new)
+    with pytest.raises(NeedsOperator, match=r"is damaged or incomplete \(CRC check failed"):
+        snapshots.unpack_content(source, tmp_path)
+
+
+def test_an_etcd_with_a_wrong_checksum_is_refused(tmp_path):
+    archive = spoil(pack(tmp_path / "release", etcd=b"program"), b"program", b"pr0gram")
+    with pytest.raises(NeedsOperator, match="the resource etcd is damaged"):
+        engine_etcd.unpack_programs(archive, "etcd", tmp_path)
+
+
+@pytest.mark.parametrize("rest", [bytes(512), b"\n", b"Connection closed.\r\n"], ids=len)
+def test_bytes_behind_a_whole_snapshot_do_no_harm(tmp_path, rest):
+    source = pack(tmp_path / "s.tar.gz", snapshot__db=NOISE)
+    source.write_bytes(source.read_bytes() + rest)
+    assert snapshots.unpack_content(source, tmp_path).database.read_bytes() == NOISE
 
 
 def test_a_file_is_no_folder(tmp_path):

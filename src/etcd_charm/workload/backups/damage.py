@@ -23,6 +23,22 @@ UNREADABLE: Final = (
     zipfile.BadZipFile,
     zlib.error,
 )
+CHUNK_BYTES: Final = 1 << 20
+
+
+def list_files(archive: tarfile.TarFile) -> list[tarfile.TarInfo]:
+    """Return the files of an archive; one that gzip has packed is read to its end first.
+
+    That is where its checksum is. `tarfile` stops before, and would hand out damaged content.
+    """
+    files = [member for member in archive if member.isfile()]
+    try:
+        while isinstance(archive.fileobj, gzip.GzipFile) and archive.fileobj.read(CHUNK_BYTES):
+            pass
+    except gzip.BadGzipFile as error:
+        if not str(error).startswith("Not a gzipped file"):  # other bytes behind a good checksum
+            raise
+    return files
 
 
 @contextmanager

@@ -21,7 +21,7 @@ from typing import Any
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import SCHEDULED, SNAPSHOT_PREFIX, list_outdated
 from etcd_charm.workload.backups import encryption, room
-from etcd_charm.workload.backups.damage import demand_whole
+from etcd_charm.workload.backups.damage import demand_whole, list_files
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import LOGIN_USER, SNAPSHOT_FOLDER
@@ -193,8 +193,7 @@ def _unpack_archive(
     source: Path, directory: Path, copies: int, more_bytes: int
 ) -> SnapshotContent:
     with tarfile.open(source) as archive:
-        files = [member for member in archive if member.isfile()]
-        files = _leave_out_data(source, files)
+        files = _leave_out_data(source, list_files(archive))
         v2 = next((m for m in files if Path(m.name).name == V2_KEYS), None)
         files = [member for member in files if member is not v2]
         databases = [m for m in files if Path(m.name).name.endswith(("snapshot.db", ".db"))]

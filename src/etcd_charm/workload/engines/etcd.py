@@ -24,7 +24,7 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.members.versions import find_misfit, find_missed_repair, parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.backups.damage import demand_whole
+from etcd_charm.workload.backups.damage import demand_whole, list_files
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.engines import etcd_log
@@ -393,9 +393,9 @@ def _unpack(source: Path, name: str, target: Path) -> None:
         (target / name).chmod(0o755)
         return
     with tarfile.open(source) as archive:
-        for member in archive:
+        for member in list_files(archive):
             program = Path(member.name).name
-            stream = archive.extractfile(member) if member.isfile() else None
+            stream = archive.extractfile(member)
             if stream is None or program not in PROGRAMS:
                 continue
             with (target / program).open("wb") as output:
