@@ -19,6 +19,7 @@ from etcd_charm.cluster.interfaces.access import (
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import KeepAccess, WokenBy
+from etcd_charm.reconcile.relations import bags, credentials
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_decisions import facts, member, view
@@ -201,6 +202,38 @@ def test_a_name_and_a_serial_revoke_only_what_has_both(bench):
     params = {"cn": "alice", "serial": second}
     state = b.run(b.context.on.action("revoke-client-certificate", params=params), state)
     assert [entry["serial"] for entry in json.loads(app_bag(state)["revoked"])] == [second]
+
+
+def move_ends(state, old, new):
+    """Return the state as another clock sees it: the records of one year end in another."""
+    peers = state.get_relations("cluster")[0]
+    data = {
+        key: text.replace(f'"{old}-', f'"{new}-') for key, text in peers.local_app_data.items()
+    }
+    others = {relation for relation in state.relations if relation.id != peers.id}
+    return change(state, relations={*others, dataclasses.replace(peers, local_app_data=data)})
+
+
+def test_a_clock_that_was_ahead_forgets_no_certificate(bench):
+    b = bench()
+    state = b.found()
+    for key, names in (("issued", {"a": "alice", "b": "bob"}), ("revoked", {"e": "eve"})):
+        entries = (bags.Issued(cn, serial, "2001-01-01", "root") for serial, cn in names.items())
+        state.get_relations("cluster")[0].local_app_data[key] = bags.encode_issued(entries)
+    state, serial = issue(b, state, cn="alice")
+    state = b.run(b.context.on.action("revoke-client-certificate", params={"cn": "alice"}), state)
+    state = b.run(b.context.on.update_status(), state)
+    assert list_roles(b) == {}
+    state = b.run(b.context.on.update_status(), move_ends(state, 2001, 2999))
+    b.run(b.context.on.update_status(), state)
+    assert list_roles(b) == {"bob": "root"}
+    assert set(b.engine.prepared[-1].revoked) == {0xA, 0xE, int(serial, 16)}
+
+
+def test_only_the_certificates_that_ended_last_are_remembered():
+    ended = [bags.Issued("bob", str(year), f"{year}-01-01", "") for year in range(1800, 2000)]
+    text = credentials.encode_with_ended({"issued": bags.encode_issued(ended)}, "issued", ())
+    assert list(bags.decode_issued(text)) == ended[-credentials.ENDED_KEPT :]
 
 
 def list_roles(b):

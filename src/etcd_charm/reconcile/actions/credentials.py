@@ -196,7 +196,9 @@ class CredentialActions:
                 f"nothing is revoked: no certificate {asked} is known. Known "
                 f"are: {known}. If another unit issued it within the last minute, revoke it by its cn"
             )
-        bag[bags.REVOKED] = bags.encode_issued((*juju.revoked, *chosen))
+        ended = credentials.list_ended(bag, bags.ISSUED)  # or the clock is ahead
+        revoked = (*juju.revoked, *chosen, *(e for e in ended if e.cn == name and not serial))
+        bag[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, revoked)
         self.context.carry_out()
         names = ", ".join(f"{entry.cn} ({entry.serial})" for entry in chosen)
         event.set_results({"output": f"revoked: {names}", "count": str(len(chosen))})

@@ -44,6 +44,8 @@ REVOKING_S = 120
 """Longer than another unit's databag takes on a busy machine."""
 CLIENT_SECRETS_KEPT_S = 30 * 24 * 3600
 """Longer than the machine of a related unit is switched off."""
+ENDED_KEPT = 100
+"""Records of ended certificates in each list. A number, because a wrong clock would pass any time."""
 
 Bag = ops.RelationDataContent
 
@@ -355,7 +357,7 @@ def record_issued(charm: ops.CharmBase, peers: ops.Relation, new: Collection[bag
     earlier = (entry for entry in read_issued(charm, peers)[0] if entry.cn in names)
     own = drop_ended(bags.decode_issued(bag.get(bags.ISSUED, "")))
     known = {entry.serial: entry for entry in (*own, *earlier)}
-    bag[bags.ISSUED] = bags.encode_issued(add_issued(known.values(), new))
+    bag[bags.ISSUED] = encode_with_ended(bag, bags.ISSUED, add_issued(known.values(), new))
 
 
 def revoke_user(bag: Bag, name: str) -> None:
@@ -376,6 +378,24 @@ def drop_ended(entries: tuple[bags.Issued, ...]) -> tuple[bags.Issued, ...]:
     """Return the certificates that have not ended by themselves."""
     present = now().isoformat(timespec="seconds")
     return tuple(entry for entry in entries if entry.ends > present)
+
+
+def list_ended(bag: Mapping[str, str], key: str) -> list[bags.Issued]:
+    """Return the certificates of a list that have ended by this machine's clock, the last first."""
+    entries = bags.decode_issued(bag.get(key, ""))
+    ended = set(entries) - set(drop_ended(entries))
+    return sorted(ended, key=lambda entry: (entry.ends, entry.serial), reverse=True)
+
+
+def encode_with_ended(bag: Mapping[str, str], key: str, entries: Iterable[bags.Issued]) -> str:
+    """Return the new content of a list, which keeps the certificates that ended last.
+
+    This machine's clock may be ahead. Members then still accept them, so they must stay revocable,
+    or revoked.
+    """
+    known = {entry.serial: entry for entry in entries}
+    ended = [entry for entry in list_ended(bag, key) if entry.serial not in known]
+    return bags.encode_issued(add_issued(ended[:ENDED_KEPT], known.values()))
 
 
 def _find_labelled(model: ops.Model, label: str) -> str:

@@ -91,10 +91,10 @@ class Publisher:
         relation = self._peer_relation
         if relation is None or not self._charm.unit.is_leader():
             return
-        content = {bags.ISSUED: bags.encode_issued(juju.issued)}
         bag = relation.data[self._charm.app]
+        content = {bags.ISSUED: credentials.encode_with_ended(bag, bags.ISSUED, juju.issued)}
         if bag.get(bags.REVOKING):
-            content[bags.REVOKED] = bags.encode_issued(juju.revoked)
+            content[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, juju.revoked)
             content |= {} if juju.revoking else {bags.REVOKING: ""}
         bags.write(bag, content)
 
