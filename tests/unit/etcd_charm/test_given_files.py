@@ -1,5 +1,6 @@
 """Files and folders that people name: truncated, mistaken for each other, or without room."""
 
+import errno
 import gzip
 import io
 import os
@@ -229,6 +230,27 @@ def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path
     assert "the present data cannot be archived in" in report.problem
     machine.workload.execute(StartMember(), None)
     assert machine.told == ["stop", "start"]
+    assert machine.data.read_state("token", None) is DataState.OURS
+    assert (machine.paths.data.resolve() / "wal").read_bytes() == b"log"
+
+
+def test_a_disk_that_became_full_begins_no_swap(machine, monkeypatch):
+    machine.fill()
+    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
+    memory.change(restore=RestoreMemory("r1", "new", "token", "prepared", "", keeps_backup=False))
+    name_fresh(home, "r1").mkdir()
+
+    def refuse(path, mode, mkdir=os.mkdir):
+        if Path(path).parent == home:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        mkdir(path, mode)
+
+    monkeypatch.setattr(os, "mkdir", refuse)
+    machine.workload.execute(SwapRestored("r1"), None)
+    report = machine.workload.read_restore()
+    assert report.state is RestoreState.FAILED
+    assert "No space left on device" in report.problem
+    assert not name_fresh(home, "r1").exists()
     assert machine.data.read_state("token", None) is DataState.OURS
     assert (machine.paths.data.resolve() / "wal").read_bytes() == b"log"
 

@@ -57,6 +57,8 @@ SCRATCH = ".snapshot-"
 """The same of those to which one is fetched."""
 LOG_BYTES = 128 << 20
 """A member that starts allocates up to two segments of its log."""
+SWAP_BYTES = 64 << 10
+"""More than the swap writes: a folder and two marks."""
 RESTORED_COPIES = 1
 """A store is about as large as its snapshot. A restore is only refused for what it surely needs."""
 VERIFIED_COPIES = 2
@@ -385,7 +387,7 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
         return
     if fresh.is_dir():
         machine.service.stop()
-        if not _keep_backup(machine, home, order):
+        if not _keep_backup(machine, home, order) or not _try_disk(machine, home, order):
             return
         _exchange(machine, home, fresh, storage)
     if not machine.service.start():
@@ -435,6 +437,21 @@ def _keep_backup(machine: Machine, home: Path, order: RestoreMemory) -> bool:
         _drop_prepared(home, order.restore_id)
         return False
     machine.memory.change(restore=replace(order, backup=str(backup)))
+    return True
+
+
+def _try_disk(machine: Machine, home: Path, order: RestoreMemory) -> bool:
+    """Fail the restore if the disk has no room for the swap: half a swap keeps all members stopped."""
+    if order.former:
+        return True  # it has begun
+    try:
+        with tempfile.TemporaryDirectory(dir=home, prefix=UNPACKED) as directory:
+            (Path(directory) / "probe").write_bytes(bytes(SWAP_BYTES))
+    except OSError as error:
+        reason = f"the disk of the data took no files: {error.strerror}"
+        _finish(machine, order, RestoreState.FAILED, reason)
+        _drop_prepared(home, order.restore_id)
+        return False
     return True
 
 
