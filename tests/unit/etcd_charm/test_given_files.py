@@ -63,8 +63,9 @@ def test_an_older_snapshot_in_a_data_directory_is_not_taken_for_its_data(tmp_pat
         snapshots.unpack_content(backup, tmp_path)
 
 
-def test_a_snapshot_beside_a_data_directory_is_taken(tmp_path):
-    files = {"member/wal/01.wal": b"log", "member/old.db": b"old", "snapshot.db": b"new"}
+@pytest.mark.parametrize("name", ["snapshot.db", "member/backup.db"])
+def test_a_snapshot_beside_a_member_s_files_is_taken(tmp_path, name):
+    files = {"member/wal/01.wal": b"log", "member/before-copy-1.db": b"old", name: b"new"}
     source = pack(tmp_path / "s.tar.gz", **files)
     assert snapshots.unpack_content(source, tmp_path).database.read_bytes() == b"new"
 

@@ -211,19 +211,29 @@ def _unpack_archive(
 
 
 def _leave_out_data(source: Path, files: list[tarfile.TarInfo]) -> list[tarfile.TarInfo]:
-    """Return the files outside members' directories: a snapshot in one is older than its data.
+    """Leave out an engine's files in members' directories: its snapshots are older than its data.
 
     Raises:
         NeedsOperator: there is such a directory, and no database beside it.
     """
     paths = {file: Path(file.name) for file in files}
     members = {path.parent.parent for path in paths.values() if path.match("wal/*.wal")}
-    rest = [file for file in files if members.isdisjoint(paths[file].parents)]
+    rest = [
+        file
+        for file, path in paths.items()
+        if members.isdisjoint(path.parents) or _is_added(path, members)
+    ]
     if members and not any(file.name.endswith(".db") for file in rest):
         raise NeedsOperator(
             f"{source} is an archive of a data directory, not a snapshot: see list-snapshots"
         )
     return rest
+
+
+def _is_added(path: Path, members: set[Path]) -> bool:
+    """Tell whether somebody has put this snapshot, or its keys of v2, beside a member's log."""
+    is_given = path.suffix == ".db" or path.name == V2_KEYS
+    return is_given and path.parent in members and not path.name.startswith("before-copy-")
 
 
 def _check_keys(file: Path) -> None:
