@@ -23,6 +23,7 @@ from raftkv.log.wal import Wal
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Persist
+from raftkv.server.disks.data_dir import next_incarnation
 from raftkv.server.join import fetch_members
 from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.sockets.accepting import TLS_HANDSHAKE
@@ -106,11 +107,15 @@ def test_a_log_with_the_deepest_transaction_of_earlier_versions_is_applied(tmp_p
     """They accepted some that no member could decode again, at any start."""
     with Cluster("raftkv", tmp_path) as cluster:
         (member,) = cluster.members
+        with cluster.client() as client:
+            client.put(b"earlier", b"batch")
         assert member.stop() == 0
         wal, contents = Wal.open(tmp_path / "m0" / "member" / "wal")
         last = contents.entries[-1]
         command = bytes((CommandKind.TXN,)) + hide_nesting(499)
-        batch = encode_batch(contents.metadata.member_id, 1, 1000, [command])
+        # A batch with a lower number than the member's last one is skipped as a duplicate.
+        incarnation = next_incarnation(tmp_path / "m0" / "member")
+        batch = encode_batch(contents.metadata.member_id, incarnation, 1, [command])
         entry = Entry(last.term, Index(last.index + 1), EntryKind.COMMANDS, batch)
         wal.write([Persist(1, None, (entry,), None, must_sync=True)])
         wal.sync()
