@@ -38,6 +38,7 @@ from raftkv.server.following.proposals import (
     Proposals,
     ask_loop,
     confirm_leadership,
+    is_successor,
     list_client_urls,
     list_names,
 )
@@ -322,7 +323,7 @@ class Lookout(threading.Thread):
             return False
         is_retired = status.phase == Phase.RETIRED.name.lower()
         urls = list_client_urls(self._host)
-        is_for_us = not set(urls).isdisjoint(status.other.split(","))
+        is_for_us = is_successor(urls, status.other)
         if status.phase == HANDING_OVER and is_for_us and self._host.machine.standby.token:
             self._end_handing_over(urls)
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id

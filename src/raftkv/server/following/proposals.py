@@ -66,6 +66,11 @@ def list_names(host: LoopHost) -> list[str]:
     return [*list_client_urls(host), str(host.machine.standby.token)]
 
 
+def is_successor(urls: list[str], successor: str) -> bool:
+    """Whether the successor that a primary names is the cluster with these client URLs."""
+    return not set(urls).isdisjoint(successor.split(","))
+
+
 def confirm_leadership(host: LoopHost) -> None:
     """Wait until whatever was proposed before, here or by a former leader, is applied or lost.
 

@@ -28,6 +28,7 @@ from raftkv.server.following.proposals import (
     NotAppliedError,
     Proposals,
     confirm_leadership,
+    is_successor,
     list_client_urls,
     list_names,
 )
@@ -139,7 +140,7 @@ class Switch(threading.Thread):
                 for alarm in source.client.alarm_list()
                 if alarm.kind == KIND or is_stop_mark(alarm.member_id)
             ]
-        is_for_us = not set(list_client_urls(host)).isdisjoint(status.other.split(","))
+        is_for_us = is_successor(list_client_urls(host), status.other)
         return [] if status.phase == "primary" else [is_for_us and status.phase == HANDING_OVER]
 
     def _rehearse(self) -> float:
