@@ -3,6 +3,7 @@
 import errno
 import gzip
 import io
+import lzma
 import os
 import shutil
 import tarfile
@@ -150,7 +151,9 @@ def spoil(archive: Path, old: bytes, new: bytes) -> Path:
 def test_a_snapshot_with_a_wrong_checksum_is_refused(tmp_path, old, new):
     files = {"snapshot.db": b"db", "v2-keys.json": b'{"value": "1000"}'}
     source = spoil(pack(tmp_path / "s.tar.gz", **files), old, new)
-    with pytest.raises(NeedsOperator, match=r"is damaged or incomplete \(CRC check failed"):
+    with pytest.raises(
+        NeedsOperator, match=r"is damaged or incomplete \((CRC check|no valid header)"
+    ):
         snapshots.unpack_content(source, tmp_path)
 
 
@@ -165,6 +168,19 @@ def test_bytes_behind_a_whole_snapshot_do_no_harm(tmp_path, rest):
     source = pack(tmp_path / "s.tar.gz", snapshot__db=NOISE)
     source.write_bytes(source.read_bytes() + rest)
     assert snapshots.unpack_content(source, tmp_path).database.read_bytes() == NOISE
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress, lzma.compress])
+def test_no_truncated_tar_loses_the_keys_of_v2(tmp_path, compress):
+    source = pack(tmp_path / "s.tar", **{"snapshot.db": b"db", "v2-keys.json": b"{}"})
+    whole = gzip.decompress(source.read_bytes())
+    cuts = [whole[: block * 512 + extra] for block in range(1, 5) for extra in (0, 1, 511)]
+    for damaged in (*cuts, whole.replace(b"v2-keys", b"v3-keys")):
+        source.write_bytes(compress(damaged))
+        with pytest.raises(NeedsOperator, match="is damaged or incomplete"):
+            snapshots.unpack_content(source, tmp_path)
+    source.write_bytes(compress(whole[: 5 * 512]))
+    assert snapshots.unpack_content(source, tmp_path).v2_keys.read_text() == "{}"
 
 
 def test_a_file_is_no_folder(tmp_path):

@@ -27,13 +27,22 @@ CHUNK_BYTES: Final = 1 << 20
 
 
 def list_files(archive: tarfile.TarFile) -> list[tarfile.TarInfo]:
-    """Return the files of an archive; one that gzip has packed is read to its end first.
+    """Return the files of an archive, which is read to its end first.
 
-    That is where its checksum is. `tarfile` stops before, and would hand out damaged content.
+    `tarfile` takes a truncated or damaged header for the end, and stops before the checksum of the
+    compression. It would leave files out, or hand out damaged content.
+
+    Raises:
+        tarfile.ReadError: no end-of-archive marker follows the files.
     """
     files = [member for member in archive if member.isfile()]
+    stream = archive.fileobj
+    assert stream is not None, "the archive is open"
+    stream.seek(archive.offset)
+    if stream.read(tarfile.BLOCKSIZE) != bytes(tarfile.BLOCKSIZE):
+        raise tarfile.ReadError(f"no valid header at byte {archive.offset}")
     try:
-        while isinstance(archive.fileobj, gzip.GzipFile) and archive.fileobj.read(CHUNK_BYTES):
+        while stream.read(CHUNK_BYTES):
             pass
     except gzip.BadGzipFile as error:
         if not str(error).startswith("Not a gzipped file"):  # other bytes behind a good checksum
