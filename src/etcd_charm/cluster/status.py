@@ -346,6 +346,14 @@ def describe_app(facts: Facts, plan: Plan) -> Report | None:
         return Report(Level.MAINTENANCE, f"{facts.restore.unit} restores a snapshot")
     if facts.rebuild is not None:
         return Report(Level.MAINTENANCE, "rebuilding from the freshest survivor")
+    report = _describe_running_app(facts, plan)
+    if report is None or not facts.restore_failure:
+        return report
+    failure = f"the last restore did not happen: {facts.restore_failure}"
+    return Report(report.level, f"{report.message}, {failure}")
+
+
+def _describe_running_app(facts: Facts, plan: Plan) -> Report | None:
     if facts.has_lost_voters:
         return Report(Level.BLOCKED, VOTERS_LOST)
     view = facts.view
@@ -385,8 +393,6 @@ def describe_app(facts: Facts, plan: Plan) -> Report | None:
         text += f", {entry.application} is not let in yet: {entry.refusal.problem}"
     progress = describe_progress(facts)
     text += f", {progress}" if progress else ""
-    if facts.restore_failure:
-        text += f", the last restore did not happen: {facts.restore_failure}"
     for note in (facts.bucket_awaited, facts.archive_problem, facts.archive_note):
         text += f", {note}" if note else ""
     if facts.settings.snapshot_schedule and facts.snapshot is not None:

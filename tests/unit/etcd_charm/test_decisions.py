@@ -8,6 +8,7 @@ from etcd_charm.cluster.facts import (
     Claim,
     ClusterView,
     DataState,
+    Disk,
     EngineFacts,
     Facts,
     MemberId,
@@ -207,6 +208,27 @@ def test_nobody_founds_while_a_peer_has_a_member():
 def test_a_joiner_adds_only_itself():
     plan = decide(facts(1, engine=EMPTY, view=view(member(1))))
     assert plan.steps[0] == AddLearner(url(0))
+
+
+@pytest.mark.parametrize(
+    "disk", [Disk(1 << 30, 0), Disk(is_read_only=True), Disk(lacks_inodes=True)]
+)
+def test_a_joiner_with_a_bad_disk_lets_others_go_first(disk):
+    known = facts(1, engine=dataclasses.replace(EMPTY, disk=disk), view=view(member(1)))
+    plan = decide(known)
+    assert not plan.steps
+    assert plan.waiting.woken_by is WokenBy.TIMER
+    assert describe(known, plan).message.startswith("the disk of the data is")
+
+
+@pytest.mark.parametrize(
+    "trouble",
+    [{}, {"bucket_problem": "no bucket"}, {"snapshot_key_problem": "no key"}, {"view": None}],
+)
+def test_no_other_trouble_hides_a_failed_restore(trouble):
+    known = facts(1, 2, is_leader=True, restore_failure="no room", **trouble)
+    message = describe_app(known, decide(known)).message
+    assert message.endswith("the last restore did not happen: no room")
 
 
 def test_a_joiner_waits_until_adopted_data_has_announced_its_address():

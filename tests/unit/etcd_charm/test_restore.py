@@ -262,7 +262,8 @@ def test_a_restore_that_could_not_begin_in_time_never_begins(others, missing):
     assert decide(dataclasses.replace(late, now_s=late.now_s - 1)).steps == ()
     assert decide(late).steps == (GiveUpRestore("r1", reason),)
     set_back = dataclasses.replace(known, now_s=1000 - GATHER_S)  # the clock was wrong before
-    assert decide(set_back).steps == (GiveUpRestore("r1", reason),)
+    clock = "the clock of etcd/0 was set back meanwhile"
+    assert decide(set_back).steps == (GiveUpRestore("r1", clock),)
     failed = dataclasses.replace(engine, restore_state=RestoreState.FAILED, restore_problem=reason)
     told = decide(dataclasses.replace(late, engine=failed, is_leader=True)).app
     assert told == AppWrites(ends_restore=True, restore_failure=reason)

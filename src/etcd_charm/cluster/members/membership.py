@@ -137,6 +137,9 @@ def _enter(facts: Facts, view: ClusterView) -> Plan:
 
 
 def _decide_entry(facts: Facts, view: ClusterView) -> Plan:
+    if facts.engine.disk.is_bad:  # a learner that cannot start keeps all others from joining
+        reason = "joining once the disk of the data takes files"
+        return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if former := next((one for one in view.members if facts.peer_url in one.peer_urls), None):
         reason = (
             f"waiting for {former.name} to be removed or to move: it is listed at this address"

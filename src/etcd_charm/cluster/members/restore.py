@@ -171,6 +171,8 @@ def _decide_restorer(facts: Facts, order: Restore) -> Plan:
     stopped = others & list_stopped(facts, order)
     missing = _list_missing(facts, order) if order.gathers else []
     if order.ordered_s and has_passed(GATHER_S, order.ordered_s, facts.now_s):
+        if facts.now_s < order.ordered_s:
+            return _give_up(order, f"the clock of {facts.unit} was set back meanwhile")
         late: list[UnitName] = missing or sorted(others - stopped, key=number_of) or [facts.unit]
         minutes = GATHER_S // 60
         return _give_up(order, f"{', '.join(late)} did not take part within {minutes} minutes")
