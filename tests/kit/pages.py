@@ -23,6 +23,7 @@ EXECUTED = {
     "docs/how-to/scale.md": 10,
     "docs/how-to/storage.md": 7,
     "docs/how-to/tls-and-client-certificates.md": 20,
+    "docs/how-to/undo-a-restore.md": 7,
     "docs/tutorial/first-cluster.md": 29,
 }
 """How many commands of each page `tests/integration/etcd/test_pages.py` works through."""

@@ -826,3 +826,31 @@ def is_listening(network: str, address: str) -> bool:
     ]
     done = subprocess.run(command, check=False, capture_output=True, text=True)
     return "certificate required" in done.stderr or done.returncode == 0
+
+
+@pytest.mark.parametrize("engine", ["raftkv", "etcd"])
+def test_undo_a_restore(folder, engine):
+    programs = ("etcd", "etcdctl") if engine == "etcd" else ()
+    resources = {name: str(find_program(name)) for name in programs}
+    with open_model() as juju:
+        juju.deploy(ETCD, "etcd", num_units=2, config={"engine": engine}, resources=resources)
+        leader = leader_of(wait_healthy(juju, 2))
+        keys = Keys(juju, folder)
+        path = juju.run(leader, "snapshot").results["snapshot"]["path"]
+        keys.put("last", "write")
+        juju.run(leader, "restore", {"path": path, "allow-revision-rollback": True}, wait=300)
+        wait_restored(juju, 2)
+        assert keys.get("last") is None
+        page = Page("docs/how-to/undo-a-restore.md", Shell(folder, {"JUJU_MODEL": juju.model}))
+        page.replace("<time>", "*")
+        if engine == "etcd":
+            page.replace("raftkv/current/bin/raftkvd", "etcd-engine/current/bin/etcd")
+            page.replace("raftkvctl", "etcdctl")
+            page.replace("restore path", "restore allow-revision-rollback=true path")
+        words = ("mkdir", "tar xf", "systemd-run", "snapshot save", "systemctl stop")
+        juju.exec(" && ".join(map(page.prepare, words)), unit=leader)
+        page.run("snapshot")
+        page.run("restore")
+        page.end()
+        wait_restored(juju, 2)
+        assert keys.get("last") == "write"

@@ -225,7 +225,8 @@ def _leave_out_data(source: Path, files: list[tarfile.TarInfo]) -> list[tarfile.
     ]
     if members and not any(file.name.endswith(".db") for file in rest):
         raise NeedsOperator(
-            f"{source} is an archive of a data directory, not a snapshot: see list-snapshots"
+            f"{source} is an archive of a data directory, not a snapshot: see list-snapshots, "
+            "or the manual's page 'Undo a restore'"
         )
     return rest
 
