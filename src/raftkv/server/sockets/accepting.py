@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-import math
 import os
 import socket
 import ssl
@@ -19,10 +18,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from raftkv.server.process.throttle import Throttle
 from raftkv.server.sockets.connection import (
     CLIENT_DESCRIPTORS_END,
     CONNECTIONS_MAX,
-    WARNING_INTERVAL_S,
     AcceptFigures,
     address_of,
     note_refusal,
@@ -59,7 +58,7 @@ class Acceptor:
         self._make_room = make_room
         self._descriptors_end = descriptors_end
         self._pause: asyncio.TimerHandle | None = None
-        self._next_warning = -math.inf
+        self._warnings = Throttle()
         loop.add_reader(listening, self._accept)
 
     def close(self) -> None:
@@ -87,8 +86,7 @@ class Acceptor:
     def _wait_for_room(self, error: OSError) -> None:
         """No descriptor is left: the backlog keeps callers until there is one."""
         AcceptFigures.delayed += 1
-        if self._loop.time() >= self._next_warning:
-            self._next_warning = self._loop.time() + WARNING_INTERVAL_S
+        if self._warnings.admit(self._loop.time()):
             _LOG.warning("cannot accept on %s: %s", self._listening.getsockname(), error.strerror)
         if self._make_room():
             return

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import resource
 import ssl
 import time
@@ -21,6 +20,7 @@ from etcdwire.http import frames
 from raftkv.api.measures.figures import Figures
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.server import limits
+from raftkv.server.process.throttle import Throttle
 from raftkv.server.settings.client_policy import ClientPolicy
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.trust.guard import Guard, common_name_of, outlives_authority
@@ -38,8 +38,6 @@ The kernel gives out the lowest free number, so this bounds all listeners and ha
 """
 PEER_DESCRIPTORS_END: Final = (CLIENT_DESCRIPTORS_END + DESCRIPTORS_MAX) // 2
 METRICS_DESCRIPTORS_END: Final = (3 * CLIENT_DESCRIPTORS_END + PEER_DESCRIPTORS_END) // 4
-WARNING_INTERVAL_S: Final = 10.0
-"""A flood says so once in a while, not once for each of its connections."""
 SWEEP_EVERY_S: Final = 5.0
 SWEPT_AT_ONCE: Final = 1000
 CHECKED_AT_ONCE: Final = 100
@@ -64,7 +62,7 @@ class AcceptFigures:
     accepted = 0
     delayed = 0
     """Times that there was no file descriptor to spare for a caller, here or in a worker."""
-    next_warning_s = -math.inf
+    refusals = Throttle()
 
 
 class Codec(Protocol):
@@ -507,8 +505,7 @@ def use_all_descriptors() -> None:
 def note_refusal(caller: str) -> None:
     """Count and log a connection that is closed to spare its descriptor."""
     AcceptFigures.delayed += 1
-    if time.monotonic() >= AcceptFigures.next_warning_s:
-        AcceptFigures.next_warning_s = time.monotonic() + WARNING_INTERVAL_S
+    if AcceptFigures.refusals.admit(time.monotonic()):
         _LOG.warning("refused %s: too many connections are open", caller)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import pickle
 import signal
 import socket
@@ -17,9 +16,10 @@ from etcdwire.data_classes import frozen
 from raftkv.api.audit.lines import NO_SENDER, Sender
 from raftkv.api.host import Host
 from raftkv.api.services import STREAMED
+from raftkv.server.process.throttle import Throttle
 from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.settings.config import Config
-from raftkv.server.sockets.connection import WARNING_INTERVAL_S, AcceptFigures, Plane
+from raftkv.server.sockets.connection import AcceptFigures, Plane
 from raftkv.server.sockets.listeners import Bound
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.workers import frames as f
@@ -85,7 +85,7 @@ class Workers:
         self._settings = pickle.dumps(settings)
         self._all: list[_Worker] = []
         self._waiting: list[tuple[int, socket.socket]] = []
-        self._next_warning_s = -math.inf
+        self._warnings = Throttle()
         self.is_stopping = False
 
     def start(self, count: int) -> None:
@@ -115,8 +115,7 @@ class Workers:
         self._waiting.append((listener, accepted))
         if len(self._waiting) > WAITING_MAX:
             self._waiting.pop(0)[1].close()
-            if self.loop.time() >= self._next_warning_s:
-                self._next_warning_s = self.loop.time() + WARNING_INTERVAL_S
+            if self._warnings.admit(self.loop.time()):
                 _LOG.warning(
                     "%d connections wait for a worker process: closing the oldest", WAITING_MAX
                 )

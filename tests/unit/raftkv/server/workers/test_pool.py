@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftkv.server.sockets.connection import WARNING_INTERVAL_S
+from raftkv.server.process.throttle import WARNING_INTERVAL_S
 from raftkv.server.workers.pool import WAITING_MAX, Workers
 
 
