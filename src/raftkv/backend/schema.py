@@ -57,7 +57,7 @@ META_CHAIN: Final = b"chain"
 """Checksum over everything applied, and the index where it began (``replica.state.divergence``)."""
 
 META_STANDBY: Final = b"standby"
-"""Absent where no cluster ever followed another (``replica.state.standby``)."""
+"""Absent where no cluster ever followed another (``replica.state.standby_row``)."""
 
 LOCAL_META: Final = frozenset({META_CLUSTER_ID, META_MEMBER_ID})
 """Facts about this directory, not about the replicated state: never part of a snapshot."""

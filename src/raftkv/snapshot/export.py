@@ -16,7 +16,6 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
-from etcdwire.protobuf import decode
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import is_v2_row
 from raftkv.backend import limits, schema
@@ -29,7 +28,8 @@ from raftkv.lease.lessor import Lessor
 from raftkv.replica.codecs.replica_state import decode_state
 from raftkv.replica.members.membership import MembershipTable
 from raftkv.replica.state.sessions import Sessions
-from raftkv.replica.state.standby import Phase, StandbyState
+from raftkv.replica.state.standby import Phase
+from raftkv.replica.state.standby_row import decode_standby_row
 from raftkv.snapshot import etcd_form as form
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def export_file(store: Path, target: Path) -> int:
         OSError: the file would fill the disk, or the target exists.
     """
     with reading(store) as view:
-        standby = decode(StandbyState, view.get(Table.META, schema.META_STANDBY) or b"")
+        standby = decode_standby_row(view.get(Table.META, schema.META_STANDBY) or b"")
         if standby.phase == Phase.COPYING:
             raise StorageError("this standby is being filled from its primary, try again later")
         with sparing_file(target) as file:

@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import changeable
-from etcdwire.protobuf import decode
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import V2Auth
 from raftkv.backend import schema
@@ -40,7 +39,7 @@ from raftkv.replica.effects import Persist
 from raftkv.replica.inputs import Boot
 from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_state
 from raftkv.replica.state.machine import Machine
-from raftkv.replica.state.standby import StandbyState
+from raftkv.replica.state.standby_row import decode_standby_row
 from raftkv.server.disks.clean_stop import take_clean_stop
 from raftkv.server.disks.read_ahead import read_ahead
 from raftkv.server.disks.snapshots.leftovers import UNFINISHED
@@ -458,6 +457,10 @@ def load_machine(
     lessor = Lessor.load(meta.scan(Table.LEASES))
     if lessor.leases:
         lessor.attach_all(kv.leased_keys())
+    try:
+        standby = decode_standby_row(meta.get(Table.META, schema.META_STANDBY) or b"")
+    except ValueError as error:
+        raise BackendError(str(error)) from None
     machine = Machine(
         kv,
         tree,
@@ -465,7 +468,7 @@ def load_machine(
         Alarms.load(meta.scan(Table.ALARMS)),
         lessor,
         V2Auth.load(meta.scan(Table.AUTH)),
-        decode(StandbyState, meta.get(Table.META, schema.META_STANDBY) or b""),
+        standby,
     )
     events = meta.scan(Table.META, schema.META_V2_EVENTS, schema.META_V2_EVENTS + b"\xff" * 5)
     found = (event for _, row in events for event in decode_row(row))

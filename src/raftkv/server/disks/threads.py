@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import changeable
-from etcdwire.protobuf import encode
 from raftkv.api.measures.figures import Histogram
 from raftkv.backend import schema
 from raftkv.backend.environment import Environment, RowWrite
@@ -32,6 +31,7 @@ from raftkv.log.segment import sync_directory
 from raftkv.log.wal import Wal
 from raftkv.replica.effects import Persist
 from raftkv.replica.state.machine import Machine
+from raftkv.replica.state.standby_row import encode_standby_row
 from raftkv.server.disks import limits
 from raftkv.server.disks.latest_syncs import LatestSyncs
 from raftkv.server.process.pace import Pace
@@ -510,7 +510,7 @@ def meta_rows(applied: int, term: int, state: bytes, machine: Machine) -> list[R
     """The ``meta`` rows that belong to one applied index."""
     number = schema.encode_number
     kv = machine.kv
-    standby = encode(machine.standby)
+    standby = encode_standby_row(machine.standby)
     return [
         *([(Table.META, schema.META_STANDBY, standby)] if standby else ()),
         (Table.META, schema.META_APPLIED_INDEX, number(applied)),
