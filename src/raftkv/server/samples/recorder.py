@@ -160,9 +160,9 @@ class Recorder:
             self._collection_s = max(self._collection_s, now_s - self._collecting_since_s)
 
     def _look(self) -> None:
-        now_s = time.monotonic()
+        now_s, wall_s = time.monotonic(), time.time()
         self._lag_s = max(self._lag_s, now_s - self._due_s)
-        self._note_second(time.time())
+        self._note_second(wall_s)
         self._note_conditions()
         host, figures = self._host, self._host.figures
         sync_s = self._open_sync.look(
@@ -171,7 +171,7 @@ class Recorder:
         rows, commits = figures.puts + figures.deletes, figures.backend_commit.count
         commit_s = self._open_commit.look(now_s, rows, commits, is_disk_full=host.is_disk_full)
         if now_s - self._taken_s >= self._interval_s:
-            sample = self._take(now_s)
+            sample = self._take(now_s, wall_s)
             note_disks(sample, sync_s, commit_s, self._standstills.take_longest_s())
             self._recent.append(sample)
             if self._ring is not None:
@@ -206,7 +206,7 @@ class Recorder:
         activity.note(now_s, count_writes(host), syncs, trips)
         activity.note_silence(now_s, (one for one in others if host.peer_trouble(one)))
 
-    def _take(self, now_s: float) -> MemberSample:
+    def _take(self, now_s: float, wall_s: float) -> MemberSample:
         host, figures = self._host, self._host.figures
         former, counts = self._former, _Counts(host)
         self._former, refusals = counts, self._refusals.take()
@@ -224,7 +224,7 @@ class Recorder:
             return min(int((us - us_before) / seconds / 1000), 1000)
 
         return MemberSample(
-            ended_ms=int(time.time() * 1000),
+            ended_ms=int(wall_s * 1000),
             interval_ms=int(seconds * 1000),
             uptime_ms=int((now_s - self._began_s) * 1000),
             term=host.term,
@@ -251,7 +251,7 @@ class Recorder:
                 for n, path in calls[:METHODS]
                 if n
             ],
-            peers=self._peers(time.time() - seconds),
+            peers=self._peers(counts, former),
             is_disk_full="disk" in refusals,
             clock_jump_ms=jump_ms if abs(jump_ms) >= JUMP_MS else 0,
             compacted=counts.compacted if counts.compacted != former.compacted else 0,
@@ -265,16 +265,17 @@ class Recorder:
             writes=max(counts.writes - former.writes, 0),
         )
 
-    def _peers(self, since_s: float) -> list[PeerSample]:
+    def _peers(self, counts: _Counts, former: _Counts) -> list[PeerSample]:
         """The way to each other member, as the leader measures it."""
         found, troubles = [], self._troubles.take()
         for member_id in self._host.membership.members:
             if member_id == self._host.member_id:
                 continue
             peer = self._host.figures.peers.get(member_id)
-            trips = [s for at, s in (peer.samples if peer is not None else ()) if at >= since_s]
+            trips = counts.trips.get(member_id, 0) - former.trips.get(member_id, 0)
+            trips_s = counts.trips_s.get(member_id, 0) - former.trips_s.get(member_id, 0)
             trouble = shorten_trouble(troubles.get(member_id, ""))
-            mean_us = int(sum(trips) / len(trips) * 1e6) if trips else 0
+            mean_us = int(trips_s / trips * 1e6) if trips else 0
             longest_us = _take_peak_us(peer.round_trip) if peer is not None else 0
             found.append(PeerSample(member_id, mean_us, longest_us, trouble))
         return found
@@ -316,6 +317,8 @@ class _Counts:
         self.writes = count_writes(host)
         self.syncs = figures.log_sync.count
         self.sync_s = figures.log_sync.total
+        self.trips = {one: peer.round_trip.count for one, peer in figures.peers.items()}
+        self.trips_s = {one: peer.round_trip.total for one, peer in figures.peers.items()}
         self.cpu_s = time.process_time()
         self.received_bytes = figures.received_bytes
         self.sent_bytes = figures.sent_bytes
