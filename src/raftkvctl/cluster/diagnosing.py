@@ -6,12 +6,19 @@ import argparse
 import re
 import sys
 import time
+from bisect import bisect_left
 from collections.abc import Sequence
 from datetime import datetime, timezone
+from operator import attrgetter
 from typing import Any, Final
 
 from etcdwire.errors import Code
-from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
+from etcdwire.own_services.samples import (
+    SAMPLES_PATH,
+    MemberSample,
+    SamplesRequest,
+    SamplesResponse,
+)
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.phases import read_part
 from kvclient.archive.times import format_time, read_time
@@ -19,6 +26,7 @@ from raftkvctl import printing
 from raftkvctl.cluster.clocks import WRONG_CLOCK_MS, compare_clocks, find_usual_clock
 from raftkvctl.cluster.diagnosis import (
     DAY_MS,
+    GAP_MS,
     MemberHistory,
     Problem,
     describe,
@@ -35,8 +43,10 @@ AROUND_MS: Final = 300_000
 NOT_KNOWN: Final = (
     "Nobody knows: members note every 5 seconds how they are, and keep that for a day."
 )
+QUIET: Final = "Nothing unusual"
 END_MS: Final = 1 << 62
 """Later than any sample, whatever a member's clock says."""
+_UNABLE: Final = "keeps no samples: it runs an earlier version"
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
@@ -64,46 +74,75 @@ def add_commands(
 def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
     if options.output not in ("simple", "json"):
         printing.refuse(options.output)
-    now_ms = _now_ms()
-    find_span(arguments.since, arguments.at, now_ms)  # a mistake is told before anybody is asked
+    find_span(arguments.since, arguments.at, 0)  # a mistake is told before anybody is asked
+    asked_ms = _now_ms()
     members, missing = _read(options)
     for line in missing:
         print(line, file=sys.stderr)
     if len(missing) == len(members):
         return EXIT_ERROR
-    now_ms += find_usual_clock(members)
-    first_ms, last_ms = find_span(arguments.since, arguments.at, now_ms)
-    wrong_clocks = compare_clocks(members, now_ms)
-    present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
-    problems = [
-        one
-        for one in (*present, *find_problems(members))
-        if one.ended_ms > first_ms and one.began_ms <= last_ms + WRONG_CLOCK_MS
-    ]
+    usual_ms = find_usual_clock(members)
+    span = find_span(arguments.since, arguments.at, asked_ms + usual_ms)
+    now_ms = _now_ms() + usual_ms
+    first_ms, last_ms = span if arguments.at else (span[0], now_ms)
+    problems = select_problems(list_problems(members, now_ms), first_ms, last_ms)
     if options.output == "json":
         printing.print_plain({"problems": [_as_json(problem) for problem in problems]})
     else:
         for problem in problems:
             print("\n".join(describe(problem, _clock)))
     if not problems:
-        known = list_known(members, first_ms, last_ms, now_ms)
-        began = f"between {_clock(min(known))} and {_clock(max(known))}" if known else ""
-        what = "Nothing else unusual" if missing else "Nothing unusual"
-        if failed := count_failed(members, known):
-            what = f"No cause is known, but {failed} writes or changes of members failed"
-        text = f"{what} {began}." if known else NOT_KNOWN
+        text = conclude(members, list_known(members, first_ms, last_ms, now_ms), missing)
         if options.output != "json":
             print(text)
-        elif failed or not known:  # an empty list alone would pass for a quiet time
+        elif not text.startswith(QUIET):  # an empty list alone would pass for a quiet time
             print(text, file=sys.stderr)
     return 0
 
 
-def count_failed(members: Sequence[MemberHistory], known: Sequence[int]) -> int:
-    """Proposals without a result, in the samples of ``list_known``."""
+def list_problems(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
+    """Correct the times of the samples, and find all that they and the present tell."""
+    wrong_clocks = compare_clocks(members, now_ms)
+    present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
+    return [*present, *find_problems(members)]
+
+
+def select_problems(problems: Sequence[Problem], first_ms: int, last_ms: int) -> list[Problem]:
+    """Those that touch a span."""
+    last_ms += WRONG_CLOCK_MS
+    return [one for one in problems if one.ended_ms > first_ms and one.began_ms <= last_ms]
+
+
+def conclude(
+    members: Sequence[MemberHistory], known: Sequence[int], missing: Sequence[str]
+) -> str:
+    """What to say of the samples of ``list_known``, in which no problem was found."""
+    if not known:
+        return NOT_KNOWN
     times = set(known)
-    samples = (sample for member in members for sample in member.samples)
-    return sum(sample.failed for sample in samples if sample.ended_ms in times)
+    samples = [one for member in members for one in member.samples if one.ended_ms in times]
+    when = f"between {_clock(min(known))} and {_clock(max(known))}"
+    if failed := sum(one.failed for one in samples):
+        return f"No cause is known, but {failed} writes or changes of members failed {when}."
+    if any(one.leader_changes for one in samples):
+        return f"No cause is known, but the leader changed {when}."
+    if unseen := _list_unseen(members, samples):
+        return f"Samples of {', '.join(unseen)} are missing. Nothing else unusual {when}."
+    return f"{'Nothing else unusual' if missing else QUIET} {when}."
+
+
+def _list_unseen(members: Sequence[MemberHistory], samples: Sequence[MemberSample]) -> list[str]:
+    """Who was a member according to some samples, and has none of about their time."""
+    by_id = {member.member_id: member for member in members}
+    found = set()
+    for sample in samples:
+        for peer in sample.peers:
+            other = by_id.get(peer.member_id) or MemberHistory(f"{peer.member_id:x}", 0)
+            at = bisect_left(other.samples, sample.ended_ms - GAP_MS, key=attrgetter("ended_ms"))
+            near = other.samples[at : at + 1]
+            if not any(one.ended_ms - one.interval_ms <= sample.ended_ms + GAP_MS for one in near):
+                found.add(other.name)
+    return sorted(found)
 
 
 def list_known(
@@ -140,37 +179,48 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
 
     However little is asked for: the others show what is usual, who was away, and whose clock is wrong.
     """
-    histories, missing, unable = [], [], 0
+    histories: dict[int, MemberHistory] = {}
+    reasons: dict[int, str] = {}
     with connect(options) as client:
-        members = client.member_list(linearizable=False)
-    for member in members:
-        name = member.name or f"{member.member_id:x}"
-        history = MemberHistory(name, member.member_id)
-        histories.append(history)
+        members, applied = client.member_list(linearizable=False), 0
+    while unread := [one for one in members if one.member_id not in histories]:
+        member = min(unread, key=lambda one: not one.client_urls)  # another may know them
+        history = MemberHistory(member.name or f"{member.member_id:x}", member.member_id)
+        histories[member.member_id] = history
         if not member.client_urls:
-            missing.append(f"{name} has not started yet")
+            reasons[member.member_id] = "has not started yet"
             continue
-        after_ms = 0
         try:
-            with connect_member(options, member) as one:
-                while True:
-                    answer, history.ahead_ms = ask_samples(one, after_ms)
-                    history.is_just_started = answer.is_just_started
-                    if not answer.samples:
-                        break
-                    history.samples += answer.samples
-                    after_ms = answer.samples[-1].ended_ms
-                history.part = read_part(one)
+            with connect_member(options, member) as client:
+                _read_history(client, history)
+                # Who was asked first may be cut off, and not know who has come or gone.
+                if (index := client.status().raft_applied_index) > applied:
+                    members, applied = client.member_list(linearizable=False), index
         except RequestError as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise
-            unable += 1
-            missing.append(f"{name} keeps no samples: it runs an earlier version")
+            reasons[member.member_id] = _UNABLE
         except KvClientError as error:
-            missing.append(f"{name} does not answer: {error.message}")
-    if unable and len(missing) == len(members):
+            reasons[member.member_id] = f"does not answer: {error.message}"
+    listed = [histories[one.member_id] for one in members]
+    missing = [
+        f"{one.name} {reasons[one.member_id]}" for one in listed if one.member_id in reasons
+    ]
+    if _UNABLE in reasons.values() and len(missing) == len(members):
         raise KvClientError("this server keeps no samples: raftkvd does")
-    return histories, missing
+    return listed, missing
+
+
+def _read_history(client: Client, history: MemberHistory) -> None:
+    after_ms = 0
+    while True:
+        answer, history.ahead_ms = ask_samples(client, after_ms)
+        history.is_just_started = answer.is_just_started
+        if not answer.samples:
+            break
+        history.samples += answer.samples
+        after_ms = answer.samples[-1].ended_ms
+    history.part = read_part(client)
 
 
 def ask_samples(client: Client, after_ms: int) -> tuple[SamplesResponse, int | None]:

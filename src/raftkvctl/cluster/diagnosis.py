@@ -2,29 +2,51 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import field
-from functools import partial
 from itertools import chain
 from operator import attrgetter
 from typing import Final
 
-from etcdwire.data_classes import changeable, frozen
+from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import MemberSample, PeerSample
+from etcdwire.own_services.samples import MemberSample
 from etcdwire.own_services.standby import StandbyStatusResponse
+from raftkvctl.cluster.causes import (
+    BEHIND,
+    CLIENTS,
+    CLOCK,
+    CONNECTIONS,
+    CORRUPT,
+    DATABASE_FULL,
+    DISK_FULL,
+    DISK_SLOW,
+    FILLING,
+    HANDING_OVER,
+    LATE_ANSWERS,
+    LINK,
+    MEMORY,
+    NO_FILES,
+    NO_LEADER,
+    NOT_FOLLOWING,
+    OTHER_PROGRAMS,
+    RESTART,
+    RETIRED,
+    STOLEN_CPU,
+    STOOD_STILL,
+    UNCLEAR,
+    UNRECORDED,
+    WATCHES,
+    WORKER_LOST,
+    Cause,
+    Found,
+)
+from raftkvctl.cluster.links import LATE_US, STANDSTILL_US, UNSEEN_US, Links, find_usual
 
 SLOW_SYNC_US: Final = 50_000
 LONG_SYNC_US: Final = 500_000
 HUNG_COMMIT_US: Final = 10_000_000
-LATE_US: Final = 200_000
-UNSEEN_US: Final = 250_000
-"""A member looks so often how late it is: a pause may have been so much longer than it noted."""
-SLOW_TRIP_US: Final = 50_000
-LONG_TRIP_US: Final = 200_000
-FACTOR: Final = 5
-"""So many times slower than usual, or than the others, is a way that has a problem."""
 STOLEN: Final = 100
 WAITING: Final = 300
 MEMORY_WAITING: Final = 50
@@ -32,7 +54,6 @@ BUSY: Final = 800
 BULK_BYTES_PER_S: Final = 10_000_000
 BULK_ANSWER_BYTES: Final = 256 << 10
 """Somebody who reads so much, in answers so large, reads the same again and again."""
-STANDSTILL_US: Final = 1_000_000
 UNEXPLAINED_US: Final = 500_000
 """Of a pause, beyond all that a member worked or waited for: more than the counters may be off."""
 NEW_WATCHERS: Final = 5000
@@ -43,153 +64,11 @@ BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
+LOST_MS: Final = 4000
+"""A gap in which a sample is missing."""
 DAY_MS: Final = 86_400_000
 """A sample takes the place of the one that was so much earlier."""
 _ENDED: Final = attrgetter("ended_ms")
-
-
-@frozen
-class Cause:
-    """One kind of problem; the first ones explain the later ones."""
-
-    rank: int
-    title: str
-    remedy: str
-    is_shared: bool = False
-    """Whether all members note the same."""
-
-
-DATABASE_FULL: Final = Cause(
-    -1,
-    "the quota of the database was reached (alarm NOSPACE)",
-    "see raftkvctl usage for what fills it; delete that, compact and defragment, or raise the quota",
-    is_shared=True,
-)
-CORRUPT: Final = Cause(
-    0,
-    "the data of a member was found damaged (alarm CORRUPT)",
-    "see the members' logs for which one it is, and replace it; then end the alarm",
-    is_shared=True,
-)
-RETIRED: Final = Cause(
-    0,
-    "this cluster has retired, and takes no writes",
-    "send clients to the cluster that took over; with its URLs in --follow this one becomes its standby",
-)
-HANDING_OVER: Final = Cause(
-    0,
-    "this cluster is handing over to its standby, and takes no writes",
-    "wait: if the standby does not take over, this cluster goes on after 30 seconds",
-)
-NOT_FOLLOWING: Final = Cause(
-    0,
-    "this cluster does not follow the primary",
-    "remove that cause, or wait if it copies; raftkvctl standby status shows when it follows again",
-)
-FILLING: Final = Cause(
-    0,
-    "this standby is being filled, and serves no reads",
-    "wait for the copy; raftkvctl standby status shows what keeps it from ending",
-)
-BEHIND: Final = Cause(
-    13,
-    "this standby is behind its primary",
-    "wait if it was away; else check the network to the primary, and this cluster's disks",
-)
-CERTIFICATE: Final = Cause(
-    1,
-    "{member} and {other} do not accept each other's certificate",
-    "renew the certificate (with the charm: rotate-certificates), or set the machine's clock",
-)
-DISK_FULL: Final = Cause(
-    2, "the disk of {member} was full", "free space, or move the data to a larger disk"
-)
-NO_FILES: Final = Cause(
-    2,
-    "{member} could not open more files, so new connections waited or were refused",
-    "raise its limit (LimitNOFILE= of the service), or see raftkvctl top for who connects so often",
-)
-MEMORY: Final = Cause(
-    3,
-    "the machine of {member} had too little memory",
-    "move other programs away, or give the machine more memory",
-)
-CLOCK: Final = Cause(
-    4, "the clock of {member} was set", "check its time synchronisation: certificates depend on it"
-)
-CLOCK_WRONG: Final = Cause(
-    4,
-    "the clock of {member} differs from the others'",
-    CLOCK.remedy,
-)
-RESTART: Final = Cause(
-    5, "{member} was restarted", "see its log (journalctl) for the reason, if it was not you"
-)
-WORKER_LOST: Final = Cause(5, "a worker process of {member} ended", RESTART.remedy)
-UNREACHABLE: Final = Cause(
-    6, "{member} could not reach {other}", "start {other}, or check the network to it"
-)
-REMOVED: Final = Cause(
-    6,
-    "{member} could not reach {other}, which was removed since",
-    "nothing: the cluster does without it",
-)
-DISK_SLOW: Final = Cause(
-    7,
-    "the disk of {member} was slow",
-    "give the data a disk of its own, with fast syncs; look for backups and other heavy writers",
-)
-STOOD_STILL: Final = Cause(
-    8,
-    "{member} stood still",
-    "find what stopped the process or its machine: a signal, a debugger, a paused virtual machine",
-)
-STOLEN_CPU: Final = Cause(
-    8,
-    "the host of {member} gave it too little processor time",
-    "move the virtual machine, or reserve its processors",
-)
-WATCHES: Final = Cause(
-    9,
-    "clients opened very many watches at {member}",
-    "see raftkvctl top for the client; spread clients over all members",
-)
-CONNECTIONS: Final = Cause(
-    9,
-    "clients opened very many connections to {member}",
-    "let them keep their connections; see raftkvctl top for who it is",
-)
-CLIENTS: Final = Cause(
-    10,
-    "clients kept {member} busy",
-    "see raftkvctl top for the client and the keys; read large ranges in pages, less often",
-)
-OTHER_PROGRAMS: Final = Cause(
-    11,
-    "other programs kept the processors of {member} busy",
-    "move them away, or give the member's service a higher weight",
-)
-LINK: Final = Cause(
-    12,
-    "the network between {member} and {other} was slow or lost packets",
-    "check the link, its interfaces and the load on it",
-)
-
-
-UNCLEAR: Final = Cause(
-    13,
-    "{member} was late, and it is unclear why",
-    "look into its log and its machine's at that time",
-)
-NO_LEADER: Final = Cause(
-    14,
-    "{member} knew no leader, and could serve no writes",
-    "start the members that are missing: more than half of them have to reach each other",
-)
-
-
-PROCESSOR: Final = (STOOD_STILL, STOLEN_CPU, WATCHES, CONNECTIONS, CLIENTS, OTHER_PROGRAMS)
-NO_HEARTBEAT: Final = "it answered no heartbeat"
 UNKNOWN_ABSENCE: Final = "no sample is left of when it stopped"
 
 
@@ -240,24 +119,11 @@ class MemberHistory:
     """Whether all its samples are from before its start."""
 
 
-Found = tuple[Cause, str, str, float]
-"""Cause, the other member if any, evidence, and how bad it was."""
-
-
 def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     """Everything unusual, the most likely cause first."""
     names = {member.member_id: member.name for member in members}
-    late = {one.member_id: [s for s in one.samples if s.lag_us >= LATE_US] for one in members}
-    problems: list[Problem] = []
-    trips = _find_usual_trips(members)
-    for member in members:
-        problems += _join(member, _Usual(member, trips), names, late)
-    busy = [one for one in problems if one.cause in PROCESSOR]
-    standstills = [
-        (member.name, [one for one in member.samples if one.lag_us >= STANDSTILL_US])
-        for member in members
-    ]
-    problems = [one for one in problems if not _is_starved(one, busy, standstills)]
+    links = Links(names, {member.member_id: member.samples for member in members})
+    problems = [problem for member in members for problem in _join(member, links)]
     problems = _join_shared(problems)
     for problem in problems:
         _add_effects(problem, members)
@@ -314,81 +180,9 @@ def _join_shared(problems: Iterable[Problem]) -> list[Problem]:
     return found
 
 
-def _is_starved(
-    problem: Problem,
-    busy: Sequence[Problem],
-    standstills: Sequence[tuple[str, Sequence[MemberSample]]],
-) -> bool:
-    """Whether one of two members was only too late to answer or to listen, for want of a processor.
-
-    ``standstills``: the samples in which each member noted one, in order.
-    """
-    causes: tuple[Cause, ...]
-    if problem.evidence == NO_HEARTBEAT:
-        ends, causes = [problem.other], PROCESSOR
-    elif problem.cause is LINK:
-        ends, causes = [problem.other, problem.member], (STOOD_STILL,)
-    else:
-        return False
-    first_ms, last_ms = problem.began_ms - GAP_MS, problem.ended_ms + GAP_MS
-    theirs = (samples for name, samples in standstills if name in ends)
-    return _is_covered(problem, theirs) and any(
-        one.began_ms <= last_ms
-        and first_ms <= one.ended_ms
-        and one.member in ends
-        and one.cause in causes
-        for one in busy
-    )
-
-
-def _is_covered(problem: Problem, standstills: Iterable[Sequence[MemberSample]]) -> bool:
-    """Whether no moment of a problem is far from a standstill: a short one explains no long one."""
-    spans: list[tuple[int, int]] = []
-    for samples in standstills:
-        first = bisect_left(samples, problem.began_ms - GAP_MS, key=_ENDED)
-        end = bisect_right(samples, problem.ended_ms + GAP_MS, key=_ENDED)
-        spans += [(one.ended_ms - one.interval_ms, one.ended_ms) for one in samples[first:end]]
-    until_ms = problem.began_ms
-    for began_ms, ended_ms in sorted(spans):
-        if began_ms - GAP_MS <= until_ms:
-            until_ms = max(until_ms, ended_ms + GAP_MS)
-    return until_ms >= problem.ended_ms
-
-
-class _Usual:
-    """What a member's disk and network need in quiet times: the fastest tenth of the intervals."""
-
-    def __init__(self, member: MemberHistory, trips: Mapping[frozenset[int], int]) -> None:
-        self.sync_us = _low([one.sync_mean_us for one in member.samples if one.syncs])
-        self._own_id, self._trips = member.member_id, trips
-
-    def trip_us(self, member_id: int) -> int:
-        """A round trip to a member; 0 where none was measured."""
-        return self._trips.get(frozenset((self._own_id, member_id)), 0)
-
-
-def _find_usual_trips(members: Sequence[MemberHistory]) -> dict[frozenset[int], int]:
-    """By the two ends of a link. Only a leader measures: a new one may never have seen it fast."""
-    trips: dict[frozenset[int], list[int]] = {}
-    for member in members:
-        for peer in chain.from_iterable(sample.peers for sample in member.samples):
-            if peer.mean_us:
-                ends = frozenset((member.member_id, peer.member_id))
-                trips.setdefault(ends, []).append(peer.mean_us)
-    return {ends: _low(values) for ends, values in trips.items()}
-
-
-def _low(values: list[int]) -> int:
-    return sorted(values)[len(values) // 10] if values else 0
-
-
-def _join(
-    member: MemberHistory,
-    usual: _Usual,
-    names: Mapping[int, str],
-    late: Mapping[int, Sequence[MemberSample]],
-) -> list[Problem]:
-    """Intervals with the same cause as one problem. ``late``: the samples in which each member was."""
+def _join(member: MemberHistory, links: Links) -> list[Problem]:
+    """Intervals with the same cause as one problem."""
+    usual_sync_us = find_usual([one.sync_mean_us for one in member.samples if one.syncs])
     open_ones: dict[tuple[Cause, str], Problem] = {}
     found: list[Problem] = []
     former: MemberSample | None = None
@@ -399,27 +193,44 @@ def _join(
             (one.leader_id, one.term) == (member.member_id, sample.term)
             for one in (former, sample)
         )
-        has_paused = partial(_has_paused, late, sample)
+        between = list(_look_between(sample, former, is_first=sample is member.samples[0]))
+        has_slept = any(one[0] is STOOD_STILL for one in between)  # within this interval
         found_now = chain(
-            _look_at_start(sample, former) if sample is not member.samples[0] else (),
-            _look(sample, former, usual),
-            _look_at_peers(sample.peers, usual, names, has_paused, leads=leads),
+            between,
+            _look(sample, former, usual_sync_us),
+            links.look(member.member_id, sample, leads=leads),
         )
-        for cause, other, evidence, worst in found_now:
-            place = (cause, other)
-            problem = open_ones.get(place)
+        for one in found_now:
+            cause, other, evidence, worst = one
             began_ms = sample.ended_ms - sample.interval_ms
-            if cause is RESTART and former is not None:  # it lasted while nothing was noted
+            if (has_slept or one in between) and former is not None:
                 began_ms = min(began_ms, former.ended_ms)
+            problem = open_ones.get((cause, other))
             if problem is None or began_ms - problem.ended_ms > GAP_MS:
                 problem = Problem(cause, member.name, other, began_ms, 0, evidence, worst)
-                open_ones[place] = problem
+                open_ones[cause, other] = problem
                 found.append(problem)
             problem.ended_ms = sample.ended_ms
             if worst > problem.worst:
                 problem.worst, problem.evidence = worst, evidence
         former = sample
-    return found
+    return _join_doubts(found)
+
+
+def _join_doubts(problems: Sequence[Problem]) -> list[Problem]:
+    """Late answers within the time of a slow link, or at its edges, are part of that problem."""
+    slow = [one for one in problems if one.cause is LINK]
+
+    def is_joined(late: Problem) -> bool:
+        for link in slow:
+            beyond_ms = max(link.began_ms - late.began_ms, late.ended_ms - link.ended_ms)
+            if link.other == late.other and beyond_ms < GAP_MS:
+                link.began_ms = min(link.began_ms, late.began_ms)
+                link.ended_ms = max(link.ended_ms, late.ended_ms)
+                return True
+        return False
+
+    return [one for one in problems if not (one.cause is LATE_ANSWERS and is_joined(one))]
 
 
 def _lacks_next(sample: MemberSample, interval_ms: int, samples: Sequence[MemberSample]) -> bool:
@@ -433,20 +244,32 @@ def _lacks_next(sample: MemberSample, interval_ms: int, samples: Sequence[Member
     return False
 
 
-def _look_at_start(sample: MemberSample, former: MemberSample | None) -> Iterator[Found]:
-    if sample.uptime_ms > sample.interval_ms:  # it is not the first of a run
-        return
+def _look_between(
+    sample: MemberSample, former: MemberSample | None, *, is_first: bool
+) -> Iterator[Found]:
+    """What may have lasted since the former sample. No time without samples passes for quiet."""
+    if sample.clock_jump_ms:  # also after a pause of a virtual machine, which stops all its clocks
+        yield CLOCK, "", f"by {sample.clock_jump_ms / 1000:+.1f} s", abs(sample.clock_jump_ms)
+    ran_ms = sample.uptime_ms - sample.interval_ms
     if former is None:
-        yield RESTART, "", UNKNOWN_ABSENCE, 0
-    else:
-        away_s = (sample.ended_ms - sample.uptime_ms - former.ended_ms) / 1000
+        if ran_ms <= 0 and not is_first:
+            yield RESTART, "", UNKNOWN_ABSENCE, 0
+        return
+    gap_ms = sample.ended_ms - sample.interval_ms - former.ended_ms
+    if abs(ran_ms - former.uptime_ms) <= 1:  # it is the next one; both are rounded
+        slept_us = 1000 * (gap_ms - max(sample.clock_jump_ms, 0))
+        if slept_us >= STANDSTILL_US:
+            yield STOOD_STILL, "", f"it did nothing for {slept_us / 1e6:.1f} s", slept_us
+        return
+    if ran_ms <= max(gap_ms, 0):
+        away_s = (gap_ms - ran_ms) / 1000
         yield RESTART, "", f"it was away for up to {max(away_s, 0):.0f} s", away_s
+    if min(ran_ms, gap_ms) >= LOST_MS:
+        yield UNRECORDED, "", f"the samples of {gap_ms / 1000:.0f} s are missing", gap_ms
 
 
 def _look(
-    sample: MemberSample,
-    former: MemberSample | None,
-    usual: _Usual,
+    sample: MemberSample, former: MemberSample | None, usual_sync_us: int
 ) -> Iterator[Found]:
     seconds = max(sample.interval_ms / 1000, 0.001)
     if sample.is_database_full:
@@ -462,8 +285,6 @@ def _look(
     if sample.memory_waiting >= MEMORY_WAITING:
         text = f"programs waited for memory {sample.memory_waiting / 10:.0f} % of the time"
         yield MEMORY, "", text, sample.memory_waiting
-    if sample.clock_jump_ms:
-        yield CLOCK, "", f"by {sample.clock_jump_ms / 1000:+.1f} s", abs(sample.clock_jump_ms)
     if former is not None and not (sample.leader_id or former.leader_id):
         yield NO_LEADER, "", "for longer than an election takes", 1
     is_slow = sample.sync_mean_us >= SLOW_SYNC_US or sample.sync_longest_us >= LONG_SYNC_US
@@ -477,16 +298,18 @@ def _look(
         took = f"took {sample.sync_mean_us / 1000:.0f} ms on average and {longest} at most"
         if not sample.syncs:
             took = f"had not ended after {longest}"
-        text = f"a sync of the log {took} (usually {usual.sync_us / 1000:.1f} ms)"
-        yield DISK_SLOW, "", text, sample.sync_longest_us
+        if 0 < usual_sync_us < SLOW_SYNC_US:
+            took += f" (usually {usual_sync_us / 1000:.1f} ms)"
+        yield DISK_SLOW, "", f"a sync of the log {took}", sample.sync_longest_us
     found = list(_look_at_processor(sample, former, seconds))
     yield from found
     # The store's thread falls behind a busy event loop, too.
     if sample.commit_wait_us >= HUNG_COMMIT_US and not (found or is_explained):
         text = f"a commit of the store had not ended after {sample.commit_wait_us / 1e6:.0f} s"
         yield DISK_SLOW, "", text, sample.commit_wait_us
-    if not is_explained:
-        is_strained = bool(found) or sample.memory_waiting >= MEMORY_WAITING
+    disk_us = sample.syncs * sample.sync_mean_us + sample.disk_waiting * sample.interval_ms
+    if not is_explained or _unexplained_us(sample) - disk_us >= UNEXPLAINED_US:
+        is_strained = bool(found) or is_explained or sample.memory_waiting >= MEMORY_WAITING
         yield from _look_at_lateness(sample, former, is_strained=is_strained)
 
 
@@ -568,51 +391,6 @@ def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
         and sample.sent_bytes >= BULK_BYTES_PER_S * seconds
         and sample.sent_bytes >= BULK_ANSWER_BYTES * ranges
     )
-
-
-def _has_paused(
-    late: Mapping[int, Sequence[MemberSample]], sample: MemberSample, peer: PeerSample
-) -> bool:
-    """Whether the longest round trip stands out, and one of its two ends was that late itself."""
-    if peer.longest_us < FACTOR * peer.mean_us:
-        return False
-    near_ms = sample.interval_ms * 5 // 4  # the other's intervals end at other times
-    theirs = late.get(peer.member_id, ())
-    first = bisect_left(theirs, sample.ended_ms - near_ms, key=_ENDED)
-    end = bisect_right(theirs, sample.ended_ms + near_ms, key=_ENDED)
-    lag_us = max(one.lag_us for one in (sample, *theirs[first:end]))
-    return lag_us >= max(LATE_US, peer.longest_us - UNSEEN_US)
-
-
-def _look_at_peers(
-    peers: Sequence[PeerSample],
-    usual: _Usual,
-    names: Mapping[int, str],
-    has_paused: Callable[[PeerSample], bool],
-    *,
-    leads: bool,
-) -> Iterator[Found]:
-    """``leads``: this member sent heartbeats to all others the whole time."""
-    for one in peers:
-        other = names.get(one.member_id, f"{one.member_id:x}")
-        unreachable = UNREACHABLE if one.member_id in names else REMOVED
-        if "certificate" in one.trouble.lower():
-            yield CERTIFICATE, other, one.trouble, 1
-        elif one.trouble:
-            yield unreachable, other, one.trouble, 1
-        elif leads and not one.mean_us:
-            yield unreachable, other, NO_HEARTBEAT, 1
-        elif one.mean_us >= max(SLOW_TRIP_US, FACTOR * usual.trip_us(one.member_id)) or (
-            one.longest_us >= LONG_TRIP_US
-            and all(p is one or p.longest_us * FACTOR < one.longest_us for p in peers)
-        ):
-            if has_paused(one):
-                continue
-            text = (
-                f"a round trip took {one.mean_us / 1000:.0f} ms on average, "
-                f"{one.longest_us / 1000:.0f} ms at most"
-            )
-            yield LINK, other, text, one.longest_us
 
 
 def _add_effects(problem: Problem, members: Iterable[MemberHistory]) -> None:

@@ -187,6 +187,17 @@ def test_a_member_that_is_down_has_its_name(tmp_path: Path, capsys: Output) -> N
         )
 
 
+def test_who_is_cut_off_hides_no_new_member(tmp_path: Path, capsys: Output) -> None:
+    cluster = RelayedCluster("raftkv", tmp_path, flags=["--strict-reconfig-check=false"])
+    with cluster, cluster.client(cluster.endpoints[:1]) as client:
+        cluster.wait_published()
+        cluster.lead(cluster.members[0])
+        cluster.cut_off(cluster.members[2])
+        client.member_add([f"http://127.0.0.1:{free_ports(1)[0]}"], is_learner=True)
+        assert run(["--endpoints", cluster.endpoints[2], "diagnose"]) == 0
+        assert "has not started yet" in capsys.readouterr().err
+
+
 def test_a_member_of_an_earlier_version_hides_no_other(tmp_path: Path, capsys: Output) -> None:
     released = unpack("daemon-0.1.0.tar.xz", tmp_path / "released")
     with Cluster("raftkv", tmp_path, size=2, sources=released) as cluster:

@@ -16,19 +16,29 @@ from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkvctl.__main__ import run
-from raftkvctl.cluster.clocks import compare_clocks
-from raftkvctl.cluster.diagnosing import END_MS, _as_json, _clock, find_span, list_known
-from raftkvctl.cluster.diagnosis import (
+from raftkvctl.cluster.causes import (
     BEHIND,
-    DAY_MS,
     DISK_FULL,
     FILLING,
-    GAP_MS,
     NOT_FOLLOWING,
     RESTART,
     RETIRED,
-    UNKNOWN_ABSENCE,
     Cause,
+)
+from raftkvctl.cluster.clocks import compare_clocks
+from raftkvctl.cluster.diagnosing import (
+    END_MS,
+    _as_json,
+    _clock,
+    conclude,
+    find_span,
+    list_known,
+    list_problems,
+)
+from raftkvctl.cluster.diagnosis import (
+    DAY_MS,
+    GAP_MS,
+    UNKNOWN_ABSENCE,
     MemberHistory,
     Problem,
     describe,
@@ -189,8 +199,8 @@ def test_a_member_without_a_processor_answers_no_heartbeat(lag_us: int) -> None:
         pytest.param(11_000, 580_000, 1, 11, False, id="in the next sample"),
         pytest.param(11_000, 580_000, 1, 12, True, id="at another time"),
         pytest.param(11_000, 580_000, 2, 10, True, id="a third one's"),
-        pytest.param(30_000, 900_000, 1, 10, True, id="a longer trip"),
-        pytest.param(200_000, 580_000, 1, 10, True, id="all trips"),
+        pytest.param(30_000, 1_200_000, 1, 10, True, id="a longer trip"),
+        pytest.param(900_000, 950_000, 1, 10, True, id="all trips"),
     ],
 )
 def test_a_short_pause_of_a_member_is_no_slow_network(
@@ -207,7 +217,7 @@ def test_a_short_pause_of_a_member_is_no_slow_network(
 @pytest.mark.parametrize("peer", [PeerSample(2), PeerSample(2, 300_000, 400_000)])
 @pytest.mark.parametrize(
     ("pauses", "is_told"),
-    [((4,), True), ((12,), True), ((20,), True), ((4, 20), True), ((4, 8, 12, 16, 20), False)],
+    [((4,), True), ((12,), True), ((20,), True), ((4, 20), True), (range(4, 21, 2), False)],
 )
 def test_a_pause_hides_no_bad_link_that_lasts_longer(
     peer: PeerSample, pauses: tuple[int, ...], *, is_told: bool
@@ -290,7 +300,7 @@ def test_the_clock_that_differs_is_named_and_its_samples_get_the_right_time(own_
     members.append(MemberHistory("m4", 4, ahead_ms=-own_ms))
     for sample in members[0].samples:
         sample.ended_ms += 600_000
-    (problem,) = compare_clocks(members, 5)
+    (problem,) = compare_clocks(members, quiet(24).ended_ms)
     assert problem.title == "the clock of m1 differs from the others'"
     assert problem.evidence == "it is 600 s ahead"
     assert members[0].samples == cluster()[0].samples
@@ -300,14 +310,14 @@ def test_the_clock_that_differs_is_named_and_its_samples_get_the_right_time(own_
 def test_of_two_clocks_the_one_is_named_that_differs_from_who_asks(ahead_ms: int) -> None:
     members = cluster()
     members[0].ahead_ms, members[1].ahead_ms = ahead_ms, 0
-    assert [problem.member for problem in compare_clocks(members, 5)] == ["m1"]
+    assert [problem.member for problem in compare_clocks(members, quiet(24).ended_ms)] == ["m1"]
     assert members[1].samples == cluster()[1].samples
 
 
 def test_who_was_set_keeps_the_times_of_its_samples() -> None:
     members = cluster(clock_jump_ms=-120_000)
     members[0].ahead_ms, members[1].ahead_ms, members[2].ahead_ms = -120_000, 0, 0
-    assert compare_clocks(members, 5)[0].evidence == "it is 120 s behind"
+    assert compare_clocks(members, quiet(24).ended_ms)[0].evidence == "it is 120 s behind"
     assert members[0].samples == cluster(clock_jump_ms=-120_000)[0].samples
 
 
@@ -466,7 +476,9 @@ def test_the_day_is_not_read_again_for_each_of_many_problems() -> None:
     samples = Counted(quiet(n, is_disk_full=n % 10 == 0, failed=1) for n in range(1000))
     samples.append(quiet(0, ended_ms=1000 * DAY_MS))  # by a clock that was ahead
     problems = find_problems([MemberHistory("m1", 1, samples)])
-    assert [problem.failed for problem in problems] == [1 + GAP_MS // STEP_MS] * 100
+    assert [one.failed for one in problems if one.cause is DISK_FULL] == [
+        1 + GAP_MS // STEP_MS
+    ] * 100
     assert samples.passes < 10
     assert samples.looks < 100 * len(samples)
 
@@ -516,3 +528,38 @@ def test_failures_without_a_known_cause_are_told(monkeypatch, capsys) -> None:
         said = capsys.readouterr()
         assert said.out == '{"problems":[]}\n'
         assert text in said.err
+
+
+def test_a_change_of_leaders_is_not_nothing() -> None:
+    members = cluster(leader_changes=1)
+    assert "the leader changed" in conclude(members, [quiet(10).ended_ms], [])
+
+
+def test_lost_samples_are_no_quiet_time() -> None:
+    members = cluster()
+    del members[1].samples[5:15]
+    (problem,) = list_problems(members, quiet(24).ended_ms)
+    assert problem.title == "nothing is known of m2"
+    assert (problem.began_ms, problem.ended_ms) == (quiet(4).ended_ms, quiet(15).ended_ms)
+
+
+def test_a_clock_that_was_read_late_costs_no_sample() -> None:
+    members = cluster()
+    members[0].samples[10].ended_ms += 3000
+    assert not list_problems(members, quiet(24).ended_ms)
+    assert members[0].samples == cluster()[0].samples
+
+
+def test_a_step_forward_may_be_the_end_of_a_pause() -> None:
+    samples = [quiet(n, peers=[]) for n in range(24)]
+    samples[10].clock_jump_ms = 3_600_000
+    for sample in samples[10:]:
+        sample.ended_ms += 3_600_000
+    (problem,) = list_problems([MemberHistory("m1", 1, samples)], samples[-1].ended_ms)
+    assert problem.began_ms == quiet(9).ended_ms
+    assert problem.ended_ms == quiet(10).ended_ms + 3_600_000
+
+
+def test_a_disk_that_was_never_fast_has_no_usual_time() -> None:
+    samples = [quiet(0, sync_mean_us=160_000, peers=[])]
+    assert "usually" not in find_problems([MemberHistory("m1", 1, samples)])[0].evidence
