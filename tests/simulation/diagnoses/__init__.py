@@ -1,0 +1,1 @@
+"""Histories with known faults, for ``raftkvctl diagnose``."""

@@ -1,0 +1,204 @@
+"""``diagnose`` names what was planted, at its time, and nothing else; and calls no bad time quiet."""
+
+from __future__ import annotations
+
+import os
+import random
+from pathlib import Path
+
+import pytest
+
+from raftkvctl.cluster import causes
+from raftkvctl.cluster.clocks import find_usual_clock
+from raftkvctl.cluster.diagnosing import (
+    QUIET,
+    conclude,
+    list_known,
+    list_problems,
+    select_problems,
+)
+from raftkvctl.cluster.diagnosis import GAP_MS, Problem
+from tests.simulation.diagnoses.history import EPOCH_S, STILL, Fault, History, plant
+
+SEEDS = int(os.environ.get("DIAGNOSIS_SEEDS", "2000" if os.environ.get("RAFTKV_LONG") else "60"))
+REGRESSIONS = (618, 956)
+"""A machine is suspended within an interval that has slow round trips."""
+SAMPLE_S = 7
+"""An interval, and the longest turn that may end it."""
+AWAY = {*STILL, "cut"}
+REASONS = {
+    causes.RESTART: {"down"},
+    causes.STOOD_STILL: {"frozen", "asleep"},
+    causes.DISK_SLOW: {"slow disk"},
+    causes.DISK_FULL: {"full disk"},
+    causes.DATABASE_FULL: {"quota"},
+    causes.CORRUPT: {"corrupt"},
+    causes.LINK: {"slow link", "cut"},
+    causes.CONNECTIONS: {"handshakes"},
+    causes.OTHER_PROGRAMS: {"hogs"},
+    causes.CLOCK: {"clock"},
+    causes.CLOCK_WRONG: {"clock"},
+    causes.UNREACHABLE: {*AWAY, "added"},
+    causes.REMOVED: AWAY,
+    causes.NO_LEADER: AWAY,
+    causes.LATE_ANSWERS: {*AWAY, "slow link", "handshakes", "hogs"},
+    causes.UNCLEAR: {"handshakes", "frozen"},
+    causes.UNRECORDED: {"full disk", "clock"},
+}
+"""The faults for which a cause may be named."""
+VAGUE = (causes.NO_LEADER, causes.LATE_ANSWERS, causes.UNCLEAR, causes.UNRECORDED)
+
+
+class Case:
+    """A history and its diagnosis."""
+
+    def __init__(self, history: History, until_s: float) -> None:
+        self.history, self.faults = history, history.faults
+        self.members = history.play(until_s)
+        self.missing = [one.name for one in self.members if one.ahead_ms is None]
+        self.zero_ms = 1000 * EPOCH_S + find_usual_clock(self.members)
+        self.now_ms = self.find_ms(history.now_s)
+        self.problems = list_problems(self.members, self.now_ms)
+
+    def find_ms(self, at_s: float) -> int:
+        return self.zero_ms + int(1000 * at_s)
+
+    def find_span(self, problem: Problem) -> tuple[float, float]:
+        return (problem.began_ms - self.zero_ms) / 1000, (problem.ended_ms - self.zero_ms) / 1000
+
+    def list_faults(self, kinds: set[str], member: int = 0) -> list[Fault]:
+        return [one for one in self.faults if one.kind in kinds and member in (0, one.member)]
+
+    def has_sure_times(self) -> bool:
+        """Not if a clock was set and no sample may be left of that, or if it looks like a pause."""
+        for clock in self.list_faults({"clock"}):
+            is_last = clock.ended_s > self.history.now_s
+            if is_last and clock.began_s > 600 and self.zero_ms > 1000 * EPOCH_S:
+                return False
+            if not is_last and clock.ended_s > self.history.now_s - SAMPLE_S:
+                return False
+            stops = self.list_faults({"down", "asleep"}, clock.member)
+            if stops and (
+                abs(clock.size_s) < 100 or self.list_faults({"full disk"}, clock.member)
+            ):
+                return False
+            for one in self.list_faults(STILL, clock.member) if stops else ():
+                if any(one.touches(at, at, SAMPLE_S) for at in (clock.began_s, clock.ended_s)):
+                    return False
+        return True
+
+    def check_nothing_is_invented(self) -> None:
+        for problem in self.problems:
+            first_s, last_s = self.find_span(problem)
+            reasons = [one for one in self.faults if is_reason(one, problem)]
+            assert any(one.touches(first_s, last_s, SAMPLE_S) for one in reasons), problem
+            # Where a member notes nothing, its interval or its absence is longer.
+            reasons += self.list_faults(STILL)
+            if problem.cause is causes.RESTART:
+                reasons += self.list_faults({"full disk"})
+            if problem.cause is causes.LINK:
+                reasons += self.list_faults(REASONS[causes.LATE_ANSWERS])
+            for at_s in (first_s, last_s):
+                assert any(one.touches(at_s, at_s, SAMPLE_S + 2) for one in reasons), problem
+
+    def list_moments(self, fault: Fault) -> list[float]:
+        """Of a fault, but for the time that no sample has yet."""
+        if fault.kind in ("added", "removed", "lead"):
+            return []
+        moments = [fault.began_s + 0.5]
+        if fault.kind != "clock" and fault.ended_s - fault.began_s > 10:
+            moments = list(range(int(fault.began_s) + 6, int(fault.ended_s) - 4, 5))
+        gone_s = [one.began_s for one in self.list_faults({"removed"}, fault.member)]
+        return [one for one in moments if one < min([self.history.now_s, *gone_s]) - 2 * SAMPLE_S]
+
+    def is_hidden(self, fault: Fault, at_s: float) -> bool:
+        """Whether the manual allows that another fault is named in its place."""
+        member = self.history.members.get(fault.member)
+        is_shared = fault.kind in ("slow link", "cut", "quota", "corrupt")
+        leaders = {one for when_s, one in self.history.leaders if abs(when_s - at_s) < SAMPLE_S}
+        is_unsampled = fault.kind == "asleep" and fault.ended_s > self.history.now_s - SAMPLE_S
+        if member is None or self.missing or is_unsampled:
+            return True
+        if is_shared and (len(leaders) > 1 or not leaders <= self.history.members.keys()):
+            return True
+        kinds = {*STILL, "handshakes", *(("cut", "hogs", "slow link") if is_shared else ())}
+        who = 0 if is_shared else fault.member
+        if self.list_faults({"down"}, who):  # samples that were in memory only are lost
+            kinds |= {"full disk"}
+        first_s, last_s = (fault.began_s, fault.ended_s) if fault.kind in STILL else (at_s, at_s)
+        if fault.kind == "full disk" and "full disk" in kinds:
+            return True
+        others = (one for one in self.list_faults(kinds, who) if one is not fault)
+        return any(one.touches(first_s, last_s, 2 * SAMPLE_S) for one in others)
+
+    def check_all_is_named(self) -> None:
+        for fault in self.faults:
+            named = [p for p in self.problems if is_reason(fault, p) and p.cause not in VAGUE]
+            if fault.kind in STILL:
+                named = [one for one in named if not one.other]
+            for at_s in self.list_moments(fault):
+                found = select_problems(named, self.find_ms(at_s - 2), self.find_ms(at_s))
+                assert found or self.is_hidden(fault, at_s), (fault, at_s)
+
+    def is_quiet(self, first_s: float, last_s: float) -> bool:
+        span = self.find_ms(first_s), self.find_ms(last_s)
+        text = conclude(self.members, list_known(self.members, *span, self.now_ms), self.missing)
+        return not select_problems(self.problems, *span) and text.startswith(QUIET)
+
+    def check_quiet_times(self) -> None:
+        for fault in self.faults:
+            for at_s in self.list_moments(fault):
+                for before_s, after_s in ((2, SAMPLE_S), (600, SAMPLE_S), (2, 600)):
+                    assert not self.is_quiet(at_s - before_s, at_s + after_s), (fault, at_s)
+        if not (self.missing or self.list_faults({"removed"})):
+            for at_s in range(10, int(self.history.now_s) - 10, 10):
+                is_near = any(one.touches(at_s, at_s + 10, GAP_MS / 1000) for one in self.faults)
+                assert is_near or self.is_quiet(at_s, at_s + 10), at_s
+
+    def check(self) -> None:
+        if any(map(self.list_moments, self.faults)):
+            assert not self.is_quiet(-86_000, self.history.now_s)
+        assert all(one.began_ms <= one.ended_ms <= self.now_ms + 2000 for one in self.problems)
+        if self.has_sure_times():
+            self.check_nothing_is_invented()
+            self.check_all_is_named()
+            self.check_quiet_times()
+
+
+def is_reason(fault: Fault, problem: Problem) -> bool:
+    is_of_all = problem.cause.is_shared or problem.cause is causes.NO_LEADER
+    is_there = {f"m{fault.member}", str(fault.member)} & {problem.member, problem.other}
+    return fault.kind in REASONS.get(problem.cause, ()) and bool(is_of_all or is_there)
+
+
+def draw(seed: int, folder: Path) -> Case:
+    rng = random.Random(seed)
+    size, first_s = rng.choice((1, 3, 3, 3, 5)), 620 if seed % 10 == 0 else 30
+    history = History(rng, size, plant(rng, size, first_s), folder)
+    return Case(history, first_s + rng.uniform(80, 150))
+
+
+@pytest.mark.parametrize("seed", sorted({*range(SEEDS), *REGRESSIONS}))
+def test_a_history(seed: int, tmp_path: Path) -> None:
+    draw(seed, tmp_path).check()
+
+
+STORIES: dict[str, list[tuple]] = {
+    "a slow link after a clock went back": [("clock", 1, 30, 999, -3600), ("slow link", 2, 50, 62, 0.08)],
+    "a slow link and a new leader": [("slow link", 2, 30, 999, 0.08), ("lead", 2, 60, 61)],
+    "trips that outlast a heartbeat": [("slow link", 2, 30, 90, 0.28)],
+    "a pause within a slow link": [("slow link", 2, 30, 100, 0.08), ("frozen", 2, 40, 43)],
+    "a pause beside a slow disk": [("slow disk", 2, 30, 100, 0.08), ("frozen", 2, 50, 70)],
+    "a pause beside other programs": [("hogs", 2, 30, 100, 0.08), ("frozen", 2, 50, 53)],
+    "a pause of who was removed since": [("frozen", 2, 30, 33), ("removed", 2, 60, 999)],
+    "a full disk of who was removed since": [("full disk", 2, 30, 45), ("removed", 2, 90, 999)],
+    "a short cut of the leader": [("cut", 1, 30, 31)],
+    "a busy follower": [("handshakes", 2, 30, 60, 1.5)],
+    "a suspended machine": [("asleep", 2, 30, 70)],
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", STORIES)
+def test_a_story(name: str, tmp_path: Path) -> None:
+    faults = [Fault(*one) for one in STORIES[name]]
+    Case(History(random.Random(0), 3, faults, tmp_path), 120).check()
