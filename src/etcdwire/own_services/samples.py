@@ -9,6 +9,8 @@ from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import Message, of
 
 SAMPLES_PATH: Final = b"/raftkv.Usage/Samples"
+SAMPLE_VERSION: Final = 2
+"""Samples of version 1 end with field 25. They are read as they are, and vouch for no later field."""
 
 
 @changeable
@@ -88,6 +90,8 @@ class MemberSample(Message):
     """By how much the event loop of a worker process was late at most."""
     workers_lost: int = of(34, "int64")
     """Worker processes that ended, or could not be started."""
+    version: int = of(35, "int64")
+    """0 stands for version 1."""
 
 
 @changeable

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.own_services.samples import (
+    SAMPLE_VERSION,
     SAMPLES_PATH,
     MemberSample,
     SamplesRequest,
@@ -44,6 +45,10 @@ NOT_KNOWN: Final = (
     "Nobody knows: members note every 5 seconds how they are, and keep that for a day."
 )
 QUIET: Final = "Nothing unusual"
+OLD_SAMPLES: Final = (
+    "Some samples are of an earlier version, which noted no alarms, connections or worker processes: "
+    "see raftkvctl alarm list."
+)
 END_MS: Final = 1 << 62
 """Later than any sample, whatever a member's clock says."""
 _UNABLE: Final = "keeps no samples: it runs an earlier version"
@@ -128,6 +133,8 @@ def conclude(
         return f"No cause is known, but the leader changed {when}."
     if unseen := _list_unseen(members, samples):
         return f"Samples of {', '.join(unseen)} are missing. Nothing else unusual {when}."
+    if any(one.version < SAMPLE_VERSION for one in samples):
+        return f"{OLD_SAMPLES} Nothing else unusual {when}."
     return f"{'Nothing else unusual' if missing else QUIET} {when}."
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
+from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample, MethodSample, PeerSample
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkvctl.__main__ import run
@@ -65,6 +65,7 @@ def quiet(number: int, **changes: object) -> MemberSample:
         lag_us=3000,
         cpu_own=50,
         watchers=20,
+        version=SAMPLE_VERSION,
         peers=[PeerSample(one.member_id, one.mean_us, one.longest_us) for one in PEERS],
     )
     for name, value in changes.items():

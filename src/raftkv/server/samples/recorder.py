@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from etcdwire.own_services.samples import MemberSample, MethodSample, PeerSample
+from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample, MethodSample, PeerSample
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
 from raftkv.replica.state.standby import Phase
@@ -263,6 +263,7 @@ class Recorder:
             if any(machine.core_waits_us.values())
             else 0,
             writes=max(counts.writes - former.writes, 0),
+            version=SAMPLE_VERSION,
         )
 
     def _peers(self, counts: _Counts, former: _Counts) -> list[PeerSample]:
