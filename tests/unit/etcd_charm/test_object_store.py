@@ -2,6 +2,7 @@
 
 import base64
 import datetime as dt
+import gzip
 import hashlib
 import io
 import os
@@ -46,7 +47,7 @@ def refusing(status: int, code: str, context: ssl.SSLContext | None = None):
 
 
 @contextmanager
-def keeping():
+def keeping(**headers: str):
     """A store that keeps what it is given; gives its address and its objects."""
     objects = {}
 
@@ -57,7 +58,7 @@ def keeping():
 
         def do_GET(self):
             if self.path in objects:
-                self.answer(200, objects[self.path], ETag='"1"')
+                self.answer(200, objects[self.path], ETag='"1"', **headers)
             else:
                 self.refuse(404, "NoSuchKey")
 
@@ -464,3 +465,31 @@ def test_a_bucket_s_region_needs_no_right():
         bucket = Bucket("backups", "a", "s", endpoint)
         assert object_store.ask_region(pool, bucket) == "eu-west-1"
         assert object_store.find_region(pool, bucket) == "us-east-1", "other stores have none"
+
+
+def test_a_slow_link_has_the_timeout_for_each_piece(archive, monkeypatch):
+    send_all = socket.socket.sendall
+
+    def send_slowly(connection, data):
+        if len(data) > (connection.gettimeout() or len(data)) * 10_000:  # bytes a second
+            raise TimeoutError
+        send_all(connection, data)
+
+    monkeypatch.setattr(socket.socket, "sendall", send_slowly)
+    data = bytes(range(251)) * 2000
+    archive.write_bytes(data)
+    with keeping() as (endpoint, objects):
+        store = object_store.ObjectStore(Bucket("backups", "a", "s", endpoint))
+        store.put(archive, "prod-etcd")
+        store.write("segment", data)
+    assert list(objects.values()) == [data, data]
+
+
+def test_objects_come_back_as_sent_whatever_their_encoding_says(archive):
+    archive.write_bytes(gzip.compress(b"data"))
+    with keeping(**{"Content-Encoding": "gzip"}) as (endpoint, _):
+        store, back = object_store.ObjectStore(Bucket("backups", "a", "s", endpoint)), io.BytesIO()
+        store.get(store.put(archive, "prod-etcd"), back)
+        store.write("segment", b"rows")
+        assert list(store.read_all(["segment"])) == [("segment", b"rows")]
+    assert back.getvalue() == archive.read_bytes()

@@ -2,7 +2,8 @@
 
 An object appears whole or not at all. What the store has is compared with what was sent before an upload
 counts: some stores report success for one that failed. The object carries the checksum of the archive, which
-is compared when it comes back; an encrypted one (`encryption`) tells of damage by itself.
+is compared when it comes back; an encrypted one (`encryption`) tells of damage by itself. Objects are
+read as they are stored, whatever `Content-Encoding` the provider has given them.
 """
 
 from __future__ import annotations
@@ -49,6 +50,8 @@ READERS: Final = 8
 HEAD_READERS: Final = 32
 """Objects whose first bytes are read at a time: these need no memory, and a week has a thousand."""
 CONNECT_S: Final = 10.0
+"""Also for each piece that is sent."""
+SEND_BYTES: Final = 64 << 10
 READ_S: Final = 120.0
 TRIES: Final = 3
 PASSING_ERRORS: Final = (500, 502, 503, 504)
@@ -153,7 +156,7 @@ class ObjectStore(SnapshotStore):
             # With encryption by the server, and in some stores always, the tag is no checksum.
             digest = hashlib.sha256()
             with closing(client.get_object(self._bucket.name, name)) as answer:
-                for piece in answer.stream(PIECE_BYTES):
+                for piece in answer.stream(PIECE_BYTES, decode_content=False):
                     digest.update(piece)
         except minio.S3Error as error:
             if error.code == "NoSuchKey":
@@ -258,7 +261,7 @@ class ObjectStore(SnapshotStore):
                         return name, b""
                     raise
                 with closing(answer):
-                    return name, answer.read(size_bytes or None)
+                    return name, answer.read(size_bytes or None, decode_content=False)
 
             waiting = iter(names)
             while some := list(islice(waiting, readers)):
@@ -285,7 +288,7 @@ class ObjectStore(SnapshotStore):
         with self._connect() as client:
             answer = client.get_object(self._bucket.name, self._name(snapshot_id))
             try:
-                stream, start = answer.stream(PIECE_BYTES), b""
+                stream, start = answer.stream(PIECE_BYTES, decode_content=False), b""
                 while len(start) < len(encryption.MAGIC) and (piece := next(stream, b"")):
                     start += piece
                 pieces: Iterable[bytes] = chain((start,), stream)
@@ -365,10 +368,30 @@ class ObjectStore(SnapshotStore):
                 raise NeedsOperator(f"{self._place}: {BAD_CHAIN}") from error
         proxy = find_proxy(self._bucket.endpoint)
         if not proxy:
-            return urllib3.PoolManager(**options)
+            return _Pool(**options)
         login = urllib3.util.parse_url(proxy).auth
         headers = urllib3.make_headers(proxy_basic_auth=unquote(login)) if login else None
-        return urllib3.ProxyManager(proxy, proxy_headers=headers, **options)
+        return _ProxiedPool(proxy, proxy_headers=headers, **options)
+
+
+class _Pool(urllib3.PoolManager):
+    """Sends a body in pieces: a socket's timeout is for all that it is given at once."""
+
+    def urlopen(
+        self, method: str, url: str, *given: Any, **options: Any
+    ) -> urllib3.BaseHTTPResponse:
+        """See ``urllib3.PoolManager``. A list of pieces can be sent again."""
+        body = options.get("body")
+        if isinstance(body, bytes) and len(body) > SEND_BYTES:
+            view = memoryview(body)
+            options["body"] = [
+                view[at : at + SEND_BYTES] for at in range(0, len(body), SEND_BYTES)
+            ]
+        return super().urlopen(method, url, *given, **options)
+
+
+class _ProxiedPool(_Pool, urllib3.ProxyManager):
+    """The same through a proxy."""
 
 
 class _SentContent:
