@@ -43,6 +43,7 @@ from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.part import HAND_OVER_S, Following
 from raftkv.server.following.proposals import NotAppliedError, Proposals, list_client_urls
+from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
 from raftkv.server.following.switch import Switch
@@ -286,6 +287,7 @@ class Standby:
         self.cluster = Cluster(number, world.chance, name)
         self.leader = Leader(self.cluster)
         self.switching: Leader | None = None
+        self.room = Room()
         self.copy()
 
     def copy(self) -> None:
@@ -356,7 +358,9 @@ class Standby:
             hear = partial(self.hear, None if has_retired else self.progress)
             looking = self.new_lookout()
             cast(PrimaryClient, looking.source.client).switching = self.progress
-            made = Switch(cast(Any, leader), looking, self.progress, hear)
+            made = Switch(
+                cast(Any, leader), looking, self.progress, hear, ask_room=lambda: self.room
+            )
             self.guard(made.run)
             if self.switching is leader:
                 self.switching = None
@@ -369,6 +373,7 @@ class Standby:
             assert "may still take over" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
+            assert not self.room.full, "a member refuses writes"
         elif "could not finish" in result.message:
             assert self.phase != Phase.PRIMARY, result.message
         elif self.progress is progress and "not promoted" in result.message:
@@ -417,6 +422,8 @@ class World:
         self.paused: list[Task] = []
         if self.chance.random() < 0.2:
             self.fill(self.standbys[0].cluster)
+        elif seed % 11 == 10:
+            self.standbys[0].room = Room(("a follower",))
         self.promotions = False
         self.stale = StaleMember(self.primary, self.chance)
         self.stale_share = self.chance.choice([0, 0.1, 0.4])

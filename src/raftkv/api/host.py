@@ -235,6 +235,10 @@ class Host(Protocol):
         """Whether this member has no vote."""
 
     @property
+    def is_disk_full(self) -> bool:
+        """Whether clients' writes are refused for want of space."""
+
+    @property
     def is_full(self) -> bool:
         """Whether nothing is taken that needs room: the backend uses more than its quota, for instance."""
 

@@ -92,6 +92,8 @@ class Answer:
     members: list[Member]
     match_indexes: dict[MemberId, int]
     """Up to where each follower's log is known to agree; only a leader knows."""
+    is_disk_full: bool = False
+    """Its own."""
 
     def find(self, wanted: Member) -> Member | None:
         """The member of this id."""
@@ -124,7 +126,8 @@ def fetch_members(
         cluster_id = ClusterId(int(response.headers["X-Etcd-Cluster-Id"], 16))
         rows = json.loads(body)
         matches = {MemberId(int(row["id"])): int(row.get("matchIndex", 0)) for row in rows}
-        return Answer(cluster_id, _parse(rows), matches)
+        is_disk_full = any(row.get("isDiskFull") for row in rows)
+        return Answer(cluster_id, _parse(rows), matches, is_disk_full)
     finally:
         connection.close()
 

@@ -312,12 +312,12 @@ def test_a_full_standby_names_its_disk_once(
                 return re.findall("WARNING raftkv.following.*", log.read_text())
 
             wait_for(list_warnings, 20, "it warns")
-            if not is_log_apart:  # each attempt asks the primary for its status
+            if not is_log_apart:  # it asks twice a second, and tries again meanwhile
                 count = partial(
-                    primary.members[0].read_metric, 'grpc_server_started_total.*"Status".*'
+                    primary.members[0].read_metric, 'grpc_server_started_total.*"StandbyStatus".*'
                 )
                 before = count()
-                wait_for(lambda: count() >= before + 6, 20, "it has tried again")
+                wait_for(lambda: count() >= before + 12, 20, "it has tried again")
             (warning,) = list_warnings()
             assert "disk is full" in warning
             assert "disk is full" in str(client.status().errors)

@@ -12,6 +12,7 @@ import pytest
 from raftkv.api.host import Waiter
 from raftkv.server.following.course import LargeRevisions
 from raftkv.server.following.follower import Follower
+from raftkv.server.following.room import Room
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.following import FollowSettings
 from tests.kit.one_member import OneMember
@@ -48,7 +49,12 @@ def test_changes_that_were_read_meanwhile_are_kept(history: str, tmp_path: Path)
             source.compact(revision)
         settings, member = FollowSettings(tuple(primary.endpoints)), primary.members[0]
         follower = Follower(
-            cast(Any, host), settings, tmp_path / "spool", Progress(0), LargeRevisions()
+            cast(Any, host),
+            settings,
+            tmp_path / "spool",
+            Progress(0),
+            LargeRevisions(),
+            ask_room=Room,
         )
         follower.start()
         try:

@@ -49,6 +49,7 @@ def encode_peer_members(host: Host) -> bytes:
     """The list as the peer port gives it to joining members and proxies: ids are numbers.
 
     A leader adds how far each follower acknowledged its log: a disk that holds less is an old one.
+    A member adds that its own disk is full: the leader of a standby asks for that.
     """
     progress = host.progress()
     rows: list[dict[str, Any]] = []
@@ -62,6 +63,8 @@ def encode_peer_members(host: Host) -> bytes:
             row["clientURLs"] = list(member.client_urls)
         if member.member_id in progress:
             row["matchIndex"] = progress[member.member_id].match
+        if member.member_id == host.member_id and host.is_disk_full:
+            row["isDiskFull"] = True
         rows.append(row)
     return json.dumps(rows, separators=(",", ":")).encode() + b"\n"
 

@@ -6,7 +6,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
@@ -48,6 +48,7 @@ from raftkv.server.following.proposals import (
     Proposals,
     ask_loop,
 )
+from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.following import FollowSettings
@@ -57,6 +58,10 @@ PAUSE_S: Final = 0.1
 PAUSE_MAX_S: Final = 5.0
 COMPARE_S: Final = 2.0
 """A primary repeats the last revision, or refuses, within this time; unless that has no change left."""
+ROOM_HOLDS_S: Final = 1.0
+"""So long a leader with a full disk relies on the room of the others."""
+ROOM_RETURNS_S: Final = 2.0
+"""A disk that a snapshot of the primary had filled is known to have room again within this time."""
 DATA_LOST: Final = (
     "the primary retired for this cluster, which has no data any more: restore a snapshot here, or let "
     "the old data take writes again there: with `raftkvctl standby promote --force`, or for an etcd "
@@ -91,6 +96,8 @@ class Follower(threading.Thread):
         spool: Path,
         progress: Progress,
         large: LargeRevisions,
+        *,
+        ask_room: Callable[[], Room],
     ) -> None:
         """``spool``: where a snapshot of the primary may lie for a while."""
         super().__init__(name="raftkv-follow", daemon=True)
@@ -100,6 +107,8 @@ class Follower(threading.Thread):
         self._download = Download(spool)
         self._progress = progress
         self._large = large
+        self._ask_room = ask_room
+        self._room_until_s = -math.inf
         self._is_over = threading.Event()
         self._source = Source(settings)
         self._backlog: Backlog | None = None
@@ -170,6 +179,8 @@ class Follower(threading.Thread):
         if standing.state.phase == Phase.PRIMARY:
             self._begin(0)  # no writes from now on, even if the primary cannot be reached
             standing = ask_loop(self._host, self._look)
+        if standing.state.phase == Phase.FOLLOWING:
+            self._demand_room()
         spare_leader(source.client, self._progress.due_revision)
         header = source.read_header()
         try:
@@ -266,6 +277,7 @@ class Follower(threading.Thread):
         self._progress.compared_at_s = time.monotonic() + COMPARE_S
         try:
             for cluster_id, rows in backlog.changes():
+                self._demand_room()
                 if self._has_ended():
                     return
                 for command in course.take(cluster_id, rows, note):
@@ -274,6 +286,21 @@ class Follower(threading.Thread):
                 self._has_named_disk &= self._host.is_disk_full
         finally:
             self._progress.compared_at_s = math.inf
+
+    def _demand_room(self) -> None:
+        """Take no changes onto full disks: members whose logs are full cannot elect a leader.
+
+        Raises:
+            NotAppliedError: neither this member has room, nor a majority.
+        """
+        if not self._host.is_disk_full or time.monotonic() < self._room_until_s:
+            return
+        if self._ask_room().has_quorum:
+            self._room_until_s = time.monotonic() + ROOM_HOLDS_S
+            return
+        self._is_over.wait(ROOM_RETURNS_S)  # to give up costs what was read ahead
+        if self._host.is_disk_full:
+            raise NotAppliedError(DISK_FULL)
 
     def _has_ended(self) -> bool:
         return self._is_broken or self._is_over.is_set()

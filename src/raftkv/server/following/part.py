@@ -35,7 +35,9 @@ from raftkv.server.settings.config import Config
 if TYPE_CHECKING:
     from raftkv.server.following.follower import Follower
     from raftkv.server.following.lookout import Lookout
+    from raftkv.server.following.room import Room
     from raftkv.server.following.switch import Switch
+    from raftkv.server.peers.peers import Peers
 
 HAND_OVER_S: Final = 30.0
 """A primary that was asked to stop for its standby waits so long."""
@@ -57,6 +59,7 @@ class StandbyHost(LoopHost, Protocol):
     """A member that may belong to a standby."""
 
     config: Config
+    peers: Peers
 
 
 class Following:
@@ -101,9 +104,10 @@ class Following:
             host, settings = self._host, self._host.config.follow
             member = data_dir.paths(host.config)[0]
             self.progress, self._term = Progress(self._clock()), host.term
+            spool = member / f"{SPOOL_PREFIX}copy"
             self._threads = (
                 Follower(
-                    host, settings, member / f"{SPOOL_PREFIX}copy", self.progress, self._large
+                    host, settings, spool, self.progress, self._large, ask_room=self._ask_room
                 ),
                 Lookout(host, settings, member / f"{SPOOL_PREFIX}users", self.progress),
             )
@@ -149,8 +153,15 @@ class Following:
         settings, progress = self._host.config.follow, self.progress
         spool = data_dir.paths(self._host.config)[0] / f"{SPOOL_PREFIX}switch"
         lookout = Lookout(self._host, settings, spool, progress)
-        self._switch = Switch(self._host, lookout, progress, done, is_rehearsal=is_rehearsal)
+        self._switch = Switch(
+            self._host, lookout, progress, done, ask_room=self._ask_room, is_rehearsal=is_rehearsal
+        )
         self._switch.start()
+
+    def _ask_room(self) -> Room:
+        from raftkv.server.following.room import ask_room  # noqa: PLC0415 - see ``tick``
+
+        return ask_room(self._host, lambda: self._host.peers.peer_context)
 
     def _watch_handing_over(self) -> None:
         host = self._host

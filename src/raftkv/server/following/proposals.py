@@ -30,10 +30,6 @@ class LoopHost(Host, Protocol):
     loop: asyncio.AbstractEventLoop
 
     @property
-    def is_disk_full(self) -> bool:
-        """Whether clients' writes are refused for want of space."""
-
-    @property
     def is_swamped(self) -> bool:
         """Whether so much waits in memory for space that nothing should be added."""
 

@@ -33,6 +33,7 @@ from raftkv.server.following.proposals import (
     list_names,
 )
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd, UnconfirmedError, demand_prepared
+from raftkv.server.following.room import Room
 from raftkv.server.following.status import Progress
 
 CATCH_UP_S: Final = 15.0
@@ -49,6 +50,7 @@ FULL: Final = (
     "this standby would take no writes, as its own quota or disk is full (NOSPACE): raise its "
     "--quota-backend-bytes, or delete and compact at the primary, and defragment here"
 )
+DISKS_FULL: Final = "members of this standby would refuse writes: free space on the disk of {}"
 DAMAGED: Final = (
     "this standby would take no writes, as the data of a member was found damaged (alarm CORRUPT): "
     "replace that member, then end the alarm"
@@ -82,6 +84,7 @@ class Switch(threading.Thread):
         progress: Progress,
         done: Callable[[ApiError | float], None],
         *,
+        ask_room: Callable[[], Room],
         is_rehearsal: bool = False,
     ) -> None:
         """``done`` is called on the loop; see ``api.host.Host.switch_over``."""
@@ -90,6 +93,7 @@ class Switch(threading.Thread):
         self._lookout = lookout
         self._progress = progress
         self._done = done
+        self._ask_room = ask_room
         self._is_rehearsal = is_rehearsal
         self._way_out = ""
         """How the primary takes writes again; empty unless this attempt may have stopped it."""
@@ -206,9 +210,11 @@ class Switch(threading.Thread):
         """Have everything here that can be while the primary takes writes.
 
         Raises:
-            NotAppliedError: the standby does not keep up.
+            NotAppliedError: the standby does not keep up, or has no room.
         """
         self._await_comparison()
+        if full := self._ask_room().full:  # only now: a silent member would prolong the pause
+            raise NotAppliedError(DISKS_FULL.format(", ".join(full)))
         self._demand_room()
         self._lookout.look(is_whole=True)
         if self._has_taken_over():
