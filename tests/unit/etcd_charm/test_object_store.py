@@ -19,6 +19,7 @@ import urllib3
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket
+from etcd_charm.reconcile.relations.credentials import now
 from etcd_charm.workload import executor
 from etcd_charm.workload.backups import encryption, object_store
 from etcd_charm.workload.certificates import issue_leaf, make_authority
@@ -162,6 +163,14 @@ def test_a_chain_that_is_no_certificate_is_said():
     with serving(EmptyBucket) as endpoint:
         bucket = Bucket("backups", "a", "s", endpoint, authorities=pem)
         assert "tls-ca-chain is no certificate" in object_store.ObjectStore(bucket).find_problem()
+
+
+@pytest.mark.parametrize("start", ["# Issuer: Zürich\n", "\ufeff"])
+def test_a_chain_may_have_text_in_any_script(start):
+    pem = start + make_authority("s3", now()).certificate
+    with serving(EmptyBucket) as endpoint:
+        bucket = Bucket("backups", "a", "s", endpoint, authorities=pem)
+        assert object_store.ObjectStore(bucket).find_problem() == ""
 
 
 class EmptyBucket(Answers):

@@ -362,9 +362,11 @@ class ObjectStore(SnapshotStore):
         }
         if self._bucket.authorities:
             options["ssl_context"] = context = create_urllib3_context()
+            # Python takes ASCII only, and the comments of a bundle name authorities in any script.
+            text = self._bucket.authorities.encode("ascii", "ignore").decode()
             try:
-                context.load_verify_locations(cadata=self._bucket.authorities)
-            except ssl.SSLError as error:
+                context.load_verify_locations(cadata=text)
+            except (ssl.SSLError, ValueError) as error:
                 raise NeedsOperator(f"{self._place}: {BAD_CHAIN}") from error
         proxy = find_proxy(self._bucket.endpoint)
         if not proxy:
