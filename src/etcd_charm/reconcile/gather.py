@@ -4,6 +4,7 @@ import contextlib
 import os
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import filterfalse
 from pathlib import Path
 
 import ops
@@ -49,6 +50,7 @@ from etcd_charm.workload.certificates import (
     keep_certificates,
     read_fingerprint,
     read_fingerprints,
+    rewrite_key,
 )
 from etcd_charm.workload.engines.config_files import bracket
 from etcd_charm.workload.engines.interface import (
@@ -449,18 +451,22 @@ def _read_answer(
         answer, refusal = tls.decode_signed(requests, bag), tls.decode_refusal(requests, bag)
     if answer is None:
         answer = tls.decode_answer(charm.unit.name, _bags_of_authority(charm))
-        if answer is not None and not is_pair(answer.certificate, answer.key):
-            return None, "its key is another certificate's"
     if answer is None:
         silence = "it has not answered yet" if relation is not None else ""
         return None, f"it refused: {refusal}" if refusal else silence
-    answer = replace(answer, ca=keep_certificates(answer.ca))
+    chain, ca = keep_certificates(answer.certificate), keep_certificates(answer.ca)
+    answer = replace(answer, certificate=chain, key=rewrite_key(answer.key), ca=ca)
     flaw = find_flaw(answer.certificate, answer.ca, address)
     flaw = flaw or openssl.find_refusal(answer.certificate, answer.ca)
     if flaw:
         return None, flaw
+    if answer.key and not is_pair(answer.certificate, answer.key):
+        return None, "its key is another certificate's"
     if answer.request and not is_answer(answer.certificate, answer.request):
         return None, "it is for another key than the request"
+    # It was verified without the weak ones, such as a root that an older root has signed with SHA-1.
+    leaf, *between = tls.split_pem(chain)
+    answer = replace(answer, certificate=leaf + "".join(filterfalse(openssl.is_weak, between)))
     # One that has ended stays the answer: it tells that another one is to be asked for.
     lapse = find_lapse(answer.certificate, answer.ca, credentials.now())
     return answer, f"it refused: {refusal}" if refusal else lapse

@@ -8,15 +8,17 @@ import datetime as dt
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.fernet import Fernet, InvalidToken
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from etcd_charm.cluster.interfaces.tls import bound_name, split_pem
+from etcd_charm.workload.machine import openssl
 from etcdwire.data_classes import frozen
 
 AUTHORITY_DAYS = 3650
@@ -33,7 +35,16 @@ are days off. A leaf is still valid for less than the 398 days that browsers acc
 LAST_CALL = dt.timedelta(minutes=15)
 """A server gives its certificate up this long before the end: a hook may wait for others."""
 _NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
-END = "-----END CERTIFICATE-----"
+_UNREADABLE = (
+    ValueError,
+    UnsupportedAlgorithm,
+    x509.DuplicateExtension,
+    x509.InvalidVersion,
+    x509.UnsupportedGeneralNameType,
+)
+"""What the library raises for a certificate or a key that others have made."""
+_TLS_CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+_KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----)([^-]+)(-----END [A-Z ]+-----)")
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:@/-]{0,63}")
 
 
@@ -342,7 +353,7 @@ def is_pair(certificate: str, key: str) -> bool:
             leaf.public_key()
             == serialization.load_pem_private_key(key.encode(), None).public_key()
         )
-    except (ValueError, TypeError):
+    except (TypeError, *_UNREADABLE):
         return False
 
 
@@ -352,24 +363,33 @@ def is_locked(key: str) -> bool:
         serialization.load_pem_private_key(key.encode(), None)
     except TypeError:
         return True
-    except ValueError:
+    except _UNREADABLE:
         return False
     return False
 
 
-def is_certificate(text: str) -> bool:
-    """Whether a PEM text begins with a certificate."""
-    try:
-        x509.load_pem_x509_certificate(text.encode())
-    except ValueError:
-        return False
-    return True
-
-
 def keep_certificates(text: str) -> str:
-    """Return the certificates in a PEM text; revocation lists and broken blocks are left out."""
-    blocks = (block.partition(END)[0] + f"{END}\n" for block in split_pem(text) if END in block)
-    return "".join(filter(is_certificate, blocks))
+    """Return the certificates in a PEM text; revocation lists and broken blocks are left out.
+
+    They are written anew: this library reads indented and joined lines, which OpenSSL and Go do not.
+    """
+    kept = []
+    for block in split_pem(text):
+        with suppress(*_UNREADABLE):
+            kept.append(_encode(x509.load_pem_x509_certificate(block.encode())))
+    return "".join(filter(openssl.is_readable, kept))
+
+
+def rewrite_key(text: str) -> str:
+    """Return a private key in lines that all programs read; any other text as it is.
+
+    Its bytes stay: the library would write a key of RSA-PSS as one of RSA.
+    """
+    found = _KEY.search(text)
+    if found is None:
+        return text
+    lines = re.findall(".{1,64}", "".join(found[2].split()))
+    return "\n".join((found[1], *lines, found[3], ""))
 
 
 def read_client(text: str, now: dt.datetime) -> tuple[str, str]:
@@ -385,7 +405,8 @@ def read_client(text: str, now: dt.datetime) -> tuple[str, str]:
         chain = x509.load_pem_x509_certificates(text.encode())
         signers = [_may_sign(entry) for entry in chain]
         names = [entry.subject.get_attributes_for_oid(NameOID.COMMON_NAME) for entry in chain]
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
+        read_signer(text)  # names are parsed when they are first asked for
+    except _UNREADABLE as error:
         raise UnfitCertificate(f"it cannot be read ({error})") from None
     if signers[0]:
         raise UnfitCertificate("it may sign others: take one for a client, not an authority's")
@@ -400,7 +421,10 @@ def read_client(text: str, now: dt.datetime) -> tuple[str, str]:
         raise UnfitCertificate(f"it ended on {_read_end(chain[0]):%Y-%m-%d}")
     if not _is_for(ExtendedKeyUsageOID.CLIENT_AUTH, chain[0]):
         raise UnfitCertificate("its extendedKeyUsage is not for clients")
-    return user, "".join(_encode(chain[index]) for index in leaves)
+    trusted = [_encode(chain[index]) for index in leaves]
+    if not all(map(openssl.is_readable, trusted)):
+        raise UnfitCertificate("it cannot be read by OpenSSL")
+    return user, "".join(trusted)
 
 
 def make_seal() -> str:
@@ -457,9 +481,13 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
     try:
         leaf, *between = x509.load_pem_x509_certificates(certificate.encode())
         roots = x509.load_pem_x509_certificates(authority.encode())
-        names = _list_names(leaf)  # extensions are parsed when they are first asked for
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
+        names = _list_names(leaf)  # these parts are parsed when they are first asked for
+        key, _ = leaf.public_key(), [entry.issuer for entry in (leaf, *between)]
+    except _UNREADABLE as error:
         return f"it cannot be read: {error}"
+    has_curve = isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _TLS_CURVES)
+    if not has_curve and not isinstance(key, rsa.RSAPublicKey | ed25519.Ed25519PublicKey):
+        return "clients need a key of RSA, P-256, P-384, P-521 or Ed25519"
     if _encode_names([address])[0] not in names:  # an address as a host name is none
         return f"it is not for {address}"
     if not _is_for(ExtendedKeyUsageOID.SERVER_AUTH, leaf):
@@ -500,7 +528,7 @@ def find_lapse(certificate: str, authority: str, now: dt.datetime) -> str:
 def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
+    except (TypeError, InvalidSignature, *_UNREADABLE):
         return False
     return True
 

@@ -43,7 +43,7 @@ class Mood(enum.Enum):
     INTERMEDIATE = "signs with an authority below it"
     ENDING_INTERMEDIATE = "signs with an authority below it that ends in a day"
     BUNDLE = "publishes another certificate before its own"
-    BROKEN_BLOCK = "publishes its own certificate with a broken block"
+    BROKEN_BLOCK = "publishes its own certificate with a broken block, and cuts its chain short"
     ADDRESS_AS_NAME = "takes addresses for host names"
     FOR_CLIENTS = "signs for clients only"
     OTHER_SIGNER = "signs with a key that it does not publish"
@@ -170,6 +170,8 @@ class Authority:
             life_s = ROOT_LIFE_S if self.mood is Mood.INTERMEDIATE else 86_400
             signer = Signer(now_s, self.root, life_s)
             return signer, signer.certificate
+        if self.mood is Mood.BROKEN_BLOCK:
+            return self.root, self.root.certificate[:300]
         return Signer(now_s) if self.mood is Mood.OTHER_SIGNER else self.root, ""
 
     def _sign(self, signer: Signer, names: list[str], key: Any, now_s: int) -> str:

@@ -2,23 +2,27 @@
 
 import datetime as dt
 import json
+import ssl
 from typing import Any
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from ops import testing
 
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.reconcile.relations import credentials
 from etcd_charm.workload.certificates import (
     KeyPair,
+    UnfitCertificate,
     find_clock_problem,
     is_usable,
     issue_leaf,
     make_authority,
     make_crl,
     make_request,
+    read_client,
 )
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 
@@ -42,7 +46,74 @@ def answer(bench, **bags: Any) -> tuple[Any, testing.State]:
     return b, b.run(b.context.on.relation_changed(relation), state)
 
 
-@pytest.mark.parametrize("extra", [BROKEN, REVOKED, "a comment\n"])
+def answer_with(bench, certificate: str, key: str, ca: str) -> tuple[Any, str]:
+    """Return what reaches the files, and the status."""
+    bag = {"ca": ca, "etcd_0.server.cert": certificate, "etcd_0.server.key": key}
+    b, state = answer(bench, remote_units_data={0: bag})
+    return b.engine.prepared[-1].related_server, state.unit_status.message
+
+
+def damage(certificate: str, old: bytes, new: bytes) -> str:
+    return ssl.DER_cert_to_PEM_cert(ssl.PEM_cert_to_DER_cert(certificate).replace(old, new, 1))
+
+
+def certify(key: Any) -> KeyPair:
+    """Return a server's certificate for this key."""
+    known = x509.load_pem_x509_certificate(LEAF.certificate.encode())
+    times = (known.not_valid_before_utc, known.not_valid_after_utc)
+    builder = x509.CertificateBuilder(
+        known.issuer, known.subject, key.public_key(), 1, *times, list(known.extensions)
+    )
+    signer: Any = serialization.load_pem_private_key(CA.key.encode(), None)
+    pem = serialization.Encoding.PEM
+    text = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    return KeyPair(builder.sign(signer, hashes.SHA256()).public_bytes(pem).decode(), text.decode())
+
+
+SERVED = tls.ServerMaterial(LEAF.certificate, LEAF.key, CA.certificate)
+EXTRAS = {
+    "broken": BROKEN,
+    "revocations": REVOKED,
+    "comment": "a comment\n",
+    "cut": CA.certificate[:300],
+    "version 2": damage(CA.certificate, b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x01"),
+    "no UTF-8": damage(CA.certificate, b"easyrsa", b"\xe9asyrsa"),
+}
+
+
+@pytest.mark.parametrize("extra", [*EXTRAS, "weak"])
+def test_a_chain_loses_what_no_member_starts_with(bench, extra):
+    text = EXTRAS.get(extra) or certify(rsa.generate_private_key(65537, 1024)).certificate
+    assert answer_with(bench, LEAF.certificate + text, LEAF.key, CA.certificate)[0] == SERVED
+
+
+@pytest.mark.parametrize("line_end", ["\n  ", " ", "", "\r\n"])
+def test_lines_are_written_as_all_programs_read_them(bench, line_end):
+    texts = (text.replace("\n", line_end) for text in (LEAF.certificate, LEAF.key, CA.certificate))
+    assert answer_with(bench, *texts)[0] == SERVED
+
+
+@pytest.mark.parametrize(("curve", "is_used"), [(ec.SECP256K1, False), (ec.SECP384R1, True)])
+def test_a_key_is_used_only_if_handshakes_can(bench, curve, is_used):
+    leaf = certify(ec.generate_private_key(curve()))
+    served, message = answer_with(bench, leaf.certificate, leaf.key, CA.certificate)
+    assert (served is not None) is is_used
+    assert ("clients need a key of RSA" in message) is not is_used
+
+
+def test_a_curve_that_the_library_lacks_fails_no_hook(bench):
+    p256 = bytes.fromhex("2a8648ce3d030107")
+    leaf, ca = (damage(one.certificate, p256, p256[:-1] + b"\x06") for one in (LEAF, CA))
+    assert answer_with(bench, leaf, LEAF.key, CA.certificate)[0] is None
+    assert answer_with(bench, LEAF.certificate, LEAF.key, ca)[0] is None
+
+
+def test_a_client_whose_signer_cannot_be_read_is_refused():
+    with pytest.raises(UnfitCertificate, match="cannot be read"):
+        read_client(damage(LEAF.certificate, b"easyrsa", b"\xe9asyrsa"), NOW)
+
+
+@pytest.mark.parametrize("extra", EXTRAS.values(), ids=list(EXTRAS))
 @pytest.mark.parametrize("is_first", [True, False])
 def test_a_good_certificate_counts_whatever_lies_beside_it(bench, extra, is_first):
     ca = extra + CA.certificate if is_first else CA.certificate + extra

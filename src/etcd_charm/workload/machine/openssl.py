@@ -1,31 +1,58 @@
-"""What the machine's OpenSSL says of a server's certificate. The charm's own client goes by it too."""
+"""What the machine's OpenSSL says of certificates. raftkv and the charm's own client go by it too."""
 
 import os
 import re
+import ssl
 import subprocess
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from typing import Final
 
 TIMEOUT_S: Final = 30.0
 VERIFY: Final = ("openssl", "verify", "-purpose", "sslserver", "-auth_level", "2")
 _REFUSAL: Final = re.compile(r"error \d+ at \d+ depth lookup: *(.+)")
+_WEAK: Final = ("EE_KEY_TOO_SMALL", "CA_MD_TOO_WEAK")
+
+
+@contextmanager
+def _open_in_memory(text: str) -> Iterator[int]:
+    """Give the descriptor of a file with this text. The disk may be full."""
+    with os.fdopen(os.memfd_create("pem"), "w") as file:
+        print(text, file=file, flush=True)
+        yield file.fileno()
+
+
+@cache
+def is_readable(certificate: str) -> bool:
+    """Whether it reads a certificate. Otherwise it refuses the whole file that holds it."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificate)
+    except ssl.SSLError:
+        return False
+    return True
+
+
+@cache
+def is_weak(certificate: str) -> bool:
+    """Whether no server starts with a certificate in its chain, even if no client needs it."""
+    try:
+        with _open_in_memory(certificate) as number:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(f"/proc/self/fd/{number}")
+    except OSError as error:  # it judges the certificate before it misses the key
+        return isinstance(error, ssl.SSLError) and error.reason in _WEAK
+    return False
 
 
 @cache  # a hook reads the relation several times
 def find_refusal(certificate: str, authority: str) -> str:
     """Return why it refuses a certificate with its chain, times apart; empty if it does not say so.
 
-    An authority may be limited to some names, and sign others all the same. The files are in memory,
-    because the disk may be full.
+    An authority may be limited to some names, and sign others all the same.
     """
     try:
-        with ExitStack() as stack:
-            numbers = []
-            for text in (certificate, authority):
-                file = stack.enter_context(os.fdopen(os.memfd_create("pem"), "w"))
-                print(text, file=file, flush=True)
-                numbers.append(file.fileno())
+        with _open_in_memory(certificate) as first, _open_in_memory(authority) as second:
+            numbers = (first, second)
             chain, trusted = (f"/proc/self/fd/{number}" for number in numbers)
             rest = ("-no_check_time", "-partial_chain", "-trusted", trusted, "-untrusted", chain)
             done = subprocess.run(
