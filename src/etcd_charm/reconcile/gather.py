@@ -85,6 +85,8 @@ class JujuFacts(ModelFacts):
     issued: tuple[bags.Issued, ...]
     """Client certificates that the units' actions have handed out, and that are still welcome."""
     revoked: tuple[bags.Issued, ...]
+    revoked_ended: tuple[bags.Issued, ...]
+    """Members go on refusing them: this clock may be ahead, and no hook tells when it is set."""
     revoking: frozenset[str]
     """Users whose certificates another unit issued and that are revoked when it shows them."""
     grants: tuple[ClientGrant, ...]
@@ -93,7 +95,6 @@ class JujuFacts(ModelFacts):
     """Their users that are still to be deleted."""
     client_requests: tuple[ClientRequest, ...]
     """What they ask for now. Empty but for the leader."""
-    requests: tuple[str, ...]
     round_trip_shown_ms: int
     authorities: Authorities | None
     is_authority_related: bool
@@ -136,10 +137,11 @@ class JujuFacts(ModelFacts):
     @property
     def refused(self) -> tuple[bags.Issued, ...]:
         """Certificates that are not let in: revoked ones, and limited ones while users may not count."""
+        revoked = (*self.revoked, *self.revoked_ended)
         if not self.settings.has_auth or knows_users(self.access):
-            return self.revoked
+            return revoked
         limited = (entry for entry in self.issued if entry.role not in ("", ALL_KEYS, ROOT))
-        return (*self.revoked, *limited)
+        return (*revoked, *limited)
 
     @property
     def trusted_clients(self) -> frozenset[str]:
@@ -191,7 +193,7 @@ class JujuFacts(ModelFacts):
             related_server=self.related_server,
             server_bundle=self.server_bundle,
             trusts_related=not self.trust_awaited,
-            revoked=tuple(sorted(int(entry.serial, 16) for entry in self.refused)),
+            revoked=tuple(sorted({int(entry.serial, 16) for entry in self.refused})),
             wants_request=self.is_authority_related,
             client_certificates=self.client_certificates,
             followed=self.followed,
@@ -253,12 +255,12 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         consumers=_list_consumers(charm, bag or {}),
         issued=issued,
         revoked=revoked,
+        revoked_ended=credentials.list_revoked_ended(charm, relation, revoking),
         revoking=revoking,
         grants=bags.decode_grants(bag.get(bags.CLIENTS, "") if bag else ""),
         clients_gone=bags.decode_names(bag.get(bags.CLIENTS_GONE, "") if bag else ""),
         client_requests=read_requests(charm.model) if charm.unit.is_leader() else (),
         client_trust=frozenset(own.get(bags.CLIENT_TRUST, "").split()),
-        requests=_read_requests(charm),
         turn=bags.decode_turn(bag) if bag else None,
         turn_done=_read_number(own, bags.TURN_DONE),
         round_trip_ms=_read_number(bag, bags.ROUND_TRIP),

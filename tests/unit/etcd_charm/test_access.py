@@ -230,6 +230,20 @@ def test_a_clock_that_was_ahead_forgets_no_certificate(bench):
     assert set(b.engine.prepared[-1].revoked) == {0xA, 0xE, int(serial, 16)}
 
 
+def test_a_member_refuses_what_is_revoked_whenever_its_clock_is_set(bench):
+    b = bench()
+    state = b.found()
+    bag = state.get_relations("cluster")[0].local_app_data
+    for key, names in (("issued", {"a": "alice", "b": "bob"}), ("revoked", {"e": "eve"})):
+        entries = (bags.Issued(cn, serial, "2001-01-01", "root") for serial, cn in names.items())
+        bag[key] = bags.encode_issued(entries)
+    bag["revoking"] = json.dumps({"alice": str(2**40)})
+    state = b.run(b.context.on.update_status(), state)
+    assert b.engine.prepared[-1].revoked == (0xA, 0xE)
+    until_s = int(json.loads(app_bag(state)["revoking"])["alice"])
+    assert until_s <= credentials.now().timestamp() + credentials.REVOKING_S
+
+
 def test_only_the_certificates_that_ended_last_are_remembered():
     ended = [bags.Issued("bob", str(year), f"{year}-01-01", "") for year in range(1800, 2000)]
     text = credentials.encode_with_ended({"issued": bags.encode_issued(ended)}, "issued", ())

@@ -367,6 +367,14 @@ def revoke_user(bag: Bag, name: str) -> None:
     bag[bags.REVOKING] = json.dumps({**known, name: until}, sort_keys=True)
 
 
+def limit_revoking(bag: Mapping[str, str]) -> str:
+    """Return the record of those users, without the extra time of a clock that was ahead."""
+    latest = int(now().timestamp()) + REVOKING_S
+    known = bags.decode_object(bag, bags.REVOKING)
+    limited = {name: str(min(int(until), latest)) for name, until in known.items()}
+    return json.dumps(limited, sort_keys=True)
+
+
 def list_revoking(bag: Mapping[str, str]) -> frozenset[str]:
     """Return the users whose certificates are revoked as soon as they are known."""
     known = bags.decode_object(bag, bags.REVOKING)
@@ -385,6 +393,18 @@ def list_ended(bag: Mapping[str, str], key: str) -> list[bags.Issued]:
     entries = bags.decode_issued(bag.get(key, ""))
     ended = set(entries) - set(drop_ended(entries))
     return sorted(ended, key=lambda entry: (entry.ends, entry.serial), reverse=True)
+
+
+def list_revoked_ended(
+    charm: ops.CharmBase, peers: ops.Relation | None, revoking: Collection[str]
+) -> tuple[bags.Issued, ...]:
+    """Return the revoked certificates that have ended by this machine's clock."""
+    if peers is None:
+        return ()
+    owners: list[ops.Unit | ops.Application] = [charm.app, charm.unit, *peers.units]
+    issued = (entry for owner in owners for entry in list_ended(peers.data[owner], bags.ISSUED))
+    revoked = list_ended(peers.data[charm.app], bags.REVOKED)[:ENDED_KEPT]
+    return (*revoked, *(entry for entry in issued if entry.cn in revoking))
 
 
 def encode_with_ended(bag: Mapping[str, str], key: str, entries: Iterable[bags.Issued]) -> str:

@@ -95,7 +95,7 @@ class Publisher:
         content = {bags.ISSUED: credentials.encode_with_ended(bag, bags.ISSUED, juju.issued)}
         if bag.get(bags.REVOKING):
             content[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, juju.revoked)
-            content |= {} if juju.revoking else {bags.REVOKING: ""}
+            content[bags.REVOKING] = credentials.limit_revoking(bag) if juju.revoking else ""
         bags.write(bag, content)
 
     def keep_options(self, juju: JujuFacts) -> FollowedOptions:
