@@ -207,6 +207,7 @@ def test_without_a_bucket_an_id_is_refused(bench):
             {"tls-ca-chain": json.dumps([base64.b64encode(PEM.encode()).decode()])},
             Bucket("b", "a", "s", authorities=PEM),
         ),
+        ({"attributes": "sha256=yes, X-Amz-Meta-Place=Oslo"}, Bucket("b", "a", "s")),
         ({"tls-ca-chain": PEM}, Bucket("b", "a", "s", authorities=PEM)),
     ],
 )

@@ -22,6 +22,9 @@ AMAZON: Final = "https://s3.amazonaws.com"
 _URI_STYLES: Final = {"path": "path", "host": "host", "virtual": "host"}
 _ATTRIBUTE: Final = re.compile(r"([\w-]+)\s*[=:]\s*(\S.*)")
 _CUSTOMER_KEY: Final = "server-side-encryption-customer"
+CHECKSUM: Final = "sha256"
+PLACE: Final = "place"
+"""Both name the charm's own metadata of a snapshot. A provider's attributes of these names are left out."""
 SECRET_FIELD: Final = "secret-extra"  # noqa: S105 - the name of a field
 KEYS: Final = ("access-key", "secret-key")
 VERSION_FIELDS: Final = ("version", "lib-version")
@@ -132,7 +135,8 @@ def _decode_attributes(text: str) -> tuple[tuple[str, str], ...]:
                 f"the related s3 provider has the attribute {match[1]}, which the charm does not "
                 "support: remove it there, and encrypt snapshots with the option snapshot-key"
             )
-        headers.append((match[1], match[2]))
+        if match[1].lower().removeprefix("x-amz-meta-") not in (CHECKSUM, PLACE):
+            headers.append((match[1], match[2]))
     return tuple(headers)
 
 

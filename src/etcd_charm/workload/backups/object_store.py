@@ -31,7 +31,9 @@ from urllib3.util import create_urllib3_context
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import (
     CHANGES,
+    CHECKSUM,
     ENCRYPTED,
+    PLACE,
     Bucket,
     is_encrypted,
     list_outdated,
@@ -40,8 +42,6 @@ from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcd_charm.workload.machine.http_proxy import find_proxy
 
-CHECKSUM: Final = "sha256"
-PLACE: Final = "place"
 PIECE_BYTES: Final = 1 << 20
 PART_BYTES: Final = 16 << 20
 """What is held in memory of an archive on its way."""
