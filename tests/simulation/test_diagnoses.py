@@ -14,6 +14,7 @@ from raftkvctl.cluster.diagnosing import (
     QUIET,
     conclude,
     list_known,
+    list_notes,
     list_problems,
     select_problems,
 )
@@ -42,7 +43,8 @@ REASONS = {
     causes.REMOVED: AWAY,
     causes.NO_LEADER: AWAY,
     causes.LATE_ANSWERS: {*AWAY, "slow link", "handshakes", "hogs"},
-    causes.UNCLEAR: {"handshakes", "frozen"},
+    causes.UNCLEAR: {"handshakes", "frozen", "hung worker"},
+    causes.OWN_WORK: {"catching up"},
     causes.UNRECORDED: {"full disk", "clock"},
 }
 """The faults for which a cause may be named."""
@@ -134,6 +136,8 @@ class Case:
     def check_all_is_named(self) -> None:
         for fault in self.faults:
             named = [p for p in self.problems if is_reason(fault, p) and p.cause not in VAGUE]
+            if fault.kind == "hung worker":
+                named = [one for one in self.problems if "worker" in one.evidence]
             if fault.kind in STILL:
                 named = [one for one in named if not one.other]
             for at_s in self.list_moments(fault):
@@ -160,6 +164,7 @@ class Case:
             assert not self.is_quiet(-86_000, self.history.now_s)
         assert all(one.began_ms <= one.ended_ms <= self.now_ms + 2000 for one in self.problems)
         if self.has_sure_times():
+            assert self.history.term > 1 or not any(one.leader_changes for one in self.problems)
             self.check_nothing_is_invented()
             self.check_all_is_named()
             self.check_quiet_times()
@@ -193,7 +198,12 @@ STORIES: dict[str, list[tuple]] = {
     "a pause of who was removed since": [("frozen", 2, 30, 33), ("removed", 2, 60, 999)],
     "a full disk of who was removed since": [("full disk", 2, 30, 45), ("removed", 2, 90, 999)],
     "a short cut of the leader": [("cut", 1, 30, 31)],
+    "a long cut of the leader": [("cut", 1, 30, 70)],
     "a busy follower": [("handshakes", 2, 30, 60, 1.5)],
+    "a follower that hears of its leader again": [("cut", 2, 30, 50)],
+    "a member that is busy without clients": [("catching up", 2, 30, 60)],
+    "a hung worker": [("hung worker", 2, 30, 90)],
+    "a hung worker beside other programs": [("hung worker", 2, 30, 90), ("hogs", 2, 80, 100, 0.08)],
     "a suspended machine": [("asleep", 2, 30, 70)],
 }  # fmt: skip
 
@@ -201,4 +211,7 @@ STORIES: dict[str, list[tuple]] = {
 @pytest.mark.parametrize("name", STORIES)
 def test_a_story(name: str, tmp_path: Path) -> None:
     faults = [Fault(*one) for one in STORIES[name]]
-    Case(History(random.Random(0), 3, faults, tmp_path), 120).check()
+    case = Case(History(random.Random(0), 3, faults, tmp_path), 120)
+    case.check()
+    known = list_known(case.members, 0, case.now_ms, case.now_ms)
+    assert not any("No cause" in one for one in list_notes(case.members, known, case.problems))

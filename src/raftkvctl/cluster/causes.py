@@ -123,6 +123,11 @@ CLIENTS: Final = Cause(
     "clients kept {member} busy",
     "see raftkvctl top for the client and the keys; read large ranges in pages, less often",
 )
+OWN_WORK: Final = Cause(
+    10,
+    "{member} was busy",
+    "nothing if it caught up or compacted; else see raftkvctl top --cluster for costly requests",
+)
 OTHER_PROGRAMS: Final = Cause(
     11,
     "other programs kept the processors of {member} busy",

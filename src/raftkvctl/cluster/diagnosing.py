@@ -30,9 +30,11 @@ from raftkvctl.cluster.diagnosis import (
     GAP_MS,
     MemberHistory,
     Problem,
+    correct_leader_changes,
     describe,
     find_new_starts,
     find_problems,
+    list_affected,
     look_at_part,
 )
 from raftkvctl.cluster.reaching import connect_member
@@ -46,8 +48,8 @@ NOT_KNOWN: Final = (
 )
 QUIET: Final = "Nothing unusual"
 OLD_SAMPLES: Final = (
-    "Some samples are of an earlier version, which noted no alarms, connections or worker processes: "
-    "see raftkvctl alarm list."
+    "Some samples are of an earlier version, which misses alarms (see raftkvctl alarm list), hung "
+    "disks, slow links, connections and worker processes, and counts failed reads as writes."
 )
 END_MS: Final = 1 << 62
 """Later than any sample, whatever a member's clock says."""
@@ -91,13 +93,17 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
     now_ms = _now_ms() + usual_ms
     first_ms, last_ms = span if arguments.at else (span[0], now_ms)
     problems = select_problems(list_problems(members, now_ms), first_ms, last_ms)
+    # Reading takes a while: of that time, who was asked first has told nothing.
+    known = list_known(members, first_ms, min(last_ms, asked_ms + usual_ms), now_ms)
+    for note in list_notes(members, known, problems) if problems else ():
+        print(note, file=sys.stderr)
     if options.output == "json":
         printing.print_plain({"problems": [_as_json(problem) for problem in problems]})
     else:
         for problem in problems:
             print("\n".join(describe(problem, _clock)))
     if not problems:
-        text = conclude(members, list_known(members, first_ms, last_ms, now_ms), missing)
+        text = conclude(members, known, missing)
         if options.output != "json":
             print(text)
         elif not text.startswith(QUIET):  # an empty list alone would pass for a quiet time
@@ -108,6 +114,7 @@ def _diagnose(options: Options, arguments: argparse.Namespace) -> int:
 def list_problems(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
     """Correct the times of the samples, and find all that they and the present tell."""
     wrong_clocks = compare_clocks(members, now_ms)
+    correct_leader_changes(members)
     present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
     return [*present, *find_problems(members)]
 
@@ -124,18 +131,35 @@ def conclude(
     """What to say of the samples of ``list_known``, in which no problem was found."""
     if not known:
         return NOT_KNOWN
+    notes = list_notes(members, known, ())
+    verdict = "Nothing else unusual" if missing or notes else QUIET
+    return " ".join([*notes, f"{verdict} between {_clock(min(known))} and {_clock(max(known))}."])
+
+
+def list_notes(
+    members: Sequence[MemberHistory], known: Sequence[int], problems: Sequence[Problem]
+) -> list[str]:
+    """What no problem accounts for in the samples of ``list_known``, and what these cannot tell."""
     times = set(known)
     samples = [one for member in members for one in member.samples if one.ended_ms in times]
-    when = f"between {_clock(min(known))} and {_clock(max(known))}"
-    if failed := sum(one.failed for one in samples):
-        return f"No cause is known, but {failed} writes or changes of members failed {when}."
-    if any(one.leader_changes for one in samples):
-        return f"No cause is known, but the leader changed {when}."
+    told = {one.ended_ms for problem in problems for one in list_affected(problem, members)}
+    untold = [one for one in samples if one.ended_ms not in told]
+    notes = []
+    if failing := [one for one in untold if one.failed]:
+        failed = f"{sum(one.failed for one in failing)} writes or changes of members failed"
+        notes.append(f"No cause is known, but {failed} {_describe_time(failing)}.")
+    elif changing := [one for one in untold if one.leader_changes]:
+        notes.append(f"No cause is known, but the leader changed {_describe_time(changing)}.")
     if unseen := _list_unseen(members, samples):
-        return f"Samples of {', '.join(unseen)} are missing. Nothing else unusual {when}."
+        notes.append(f"Samples of {', '.join(unseen)} are missing.")
     if any(one.version < SAMPLE_VERSION for one in samples):
-        return f"{OLD_SAMPLES} Nothing else unusual {when}."
-    return f"{'Nothing else unusual' if missing else QUIET} {when}."
+        notes.append(OLD_SAMPLES)
+    return notes
+
+
+def _describe_time(samples: Sequence[MemberSample]) -> str:
+    first_ms = min(one.ended_ms - one.interval_ms for one in samples)
+    return f"between {_clock(first_ms)} and {_clock(max(map(attrgetter('ended_ms'), samples)))}"
 
 
 def _list_unseen(members: Sequence[MemberHistory], samples: Sequence[MemberSample]) -> list[str]:
@@ -144,6 +168,8 @@ def _list_unseen(members: Sequence[MemberHistory], samples: Sequence[MemberSampl
     found = set()
     for sample in samples:
         for peer in sample.peers:
+            if peer.trouble and peer.member_id in by_id:  # that it was away is told as a problem
+                continue
             other = by_id.get(peer.member_id) or MemberHistory(f"{peer.member_id:x}", 0)
             at = bisect_left(other.samples, sample.ended_ms - GAP_MS, key=attrgetter("ended_ms"))
             near = other.samples[at : at + 1]
@@ -222,6 +248,7 @@ def _read_history(client: Client, history: MemberHistory) -> None:
     after_ms = 0
     while True:
         answer, history.ahead_ms = ask_samples(client, after_ms)
+        history.name = answer.name or history.name  # a proxy lists itself in place of the member
         history.is_just_started = answer.is_just_started
         if not answer.samples:
             break

@@ -11,7 +11,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import MemberSample
+from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkvctl.cluster.causes import (
     BEHIND,
@@ -31,6 +31,7 @@ from raftkvctl.cluster.causes import (
     NO_LEADER,
     NOT_FOLLOWING,
     OTHER_PROGRAMS,
+    OWN_WORK,
     RESTART,
     RETIRED,
     STOLEN_CPU,
@@ -42,15 +43,27 @@ from raftkvctl.cluster.causes import (
     Cause,
     Found,
 )
-from raftkvctl.cluster.links import LATE_US, STANDSTILL_US, UNSEEN_US, Links, find_usual
+from raftkvctl.cluster.links import (
+    LATE_US,
+    NO_HEARTBEAT,
+    STANDSTILL_US,
+    UNSEEN_US,
+    Links,
+    find_usual,
+)
 
 SLOW_SYNC_US: Final = 50_000
 LONG_SYNC_US: Final = 500_000
 HUNG_COMMIT_US: Final = 10_000_000
+HUNG_WORKER_US: Final = 5_000_000
+"""No load on the member explains a worker that is so much later."""
 STOLEN: Final = 100
 WAITING: Final = 300
 MEMORY_WAITING: Final = 50
 BUSY: Final = 800
+FEW_CALLS_PER_S: Final = 10
+FEW_BYTES_PER_S: Final = 10_000
+"""Health checks and monitoring stay below both."""
 BULK_BYTES_PER_S: Final = 10_000_000
 BULK_ANSWER_BYTES: Final = 256 << 10
 """Somebody who reads so much, in answers so large, reads the same again and again."""
@@ -130,6 +143,21 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
     return sorted(problems, key=lambda p: (p.rank, p.cause.rank, p.began_ms - p.ended_ms))
 
 
+def correct_leader_changes(members: Sequence[MemberHistory]) -> None:
+    """Keep those that an election made: a member also counts a leader that it hears of again."""
+    for member in members:
+        led_term, counts_first = 0, False
+        for one in member.samples:
+            if one.uptime_ms <= one.interval_ms:  # version 1 counts the first leader of a run
+                counts_first = one.version < SAMPLE_VERSION
+            if counts_first and one.leader_changes:
+                one.leader_changes, counts_first = one.leader_changes - 1, False
+            if one.term == led_term:
+                one.leader_changes = 0
+            if one.leader_id:
+                led_term = one.term
+
+
 def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
     """Restarts that no sample tells of yet."""
     text = "it has only just started"
@@ -190,7 +218,7 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
         if former is not None and _lacks_next(former, sample.interval_ms, member.samples):
             former = None
         leads = former is not None and all(
-            (one.leader_id, one.term) == (member.member_id, sample.term)
+            one.leader_id and (one.leader_id, one.term) == (member.member_id, sample.term)
             for one in (former, sample)
         )
         between = list(_look_between(sample, former, is_first=sample is member.samples[0]))
@@ -205,12 +233,14 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
             began_ms = sample.ended_ms - sample.interval_ms
             if (has_slept or one in between) and former is not None:
                 began_ms = min(began_ms, former.ended_ms)
+            if cause is UNCLEAR:  # a worker reports a pause when that is over
+                began_ms = min(began_ms, sample.ended_ms - _waited_us(sample, former) // 1000)
             problem = open_ones.get((cause, other))
             if problem is None or began_ms - problem.ended_ms > GAP_MS:
                 problem = Problem(cause, member.name, other, began_ms, 0, evidence, worst)
                 open_ones[cause, other] = problem
                 found.append(problem)
-            problem.ended_ms = sample.ended_ms
+            problem.began_ms, problem.ended_ms = min(problem.began_ms, began_ms), sample.ended_ms
             if worst > problem.worst:
                 problem.worst, problem.evidence = worst, evidence
         former = sample
@@ -311,6 +341,8 @@ def _look(
     if not is_explained or _unexplained_us(sample) - disk_us >= UNEXPLAINED_US:
         is_strained = bool(found) or is_explained or sample.memory_waiting >= MEMORY_WAITING
         yield from _look_at_lateness(sample, former, is_strained=is_strained)
+    if (waited_us := _waited_us(sample, former)) - sample.lag_us >= HUNG_WORKER_US:
+        yield _describe_lateness(sample, waited_us)
 
 
 def _core_wait_us(sample: MemberSample) -> int:
@@ -320,7 +352,9 @@ def _core_wait_us(sample: MemberSample) -> int:
 def _lacks_core(sample: MemberSample) -> bool:
     """Whether the member itself had to wait for a processor."""
     if not sample.core_wait:  # a former version, which notes only that some process had to wait
-        return sample.cpu_waiting >= WAITING
+        return sample.cpu_waiting >= WAITING and sample.lag_us < STANDSTILL_US
+    if sample.cpu_own > 2 * sample.core_wait:  # its own work is the likelier cause
+        return False
     if sample.lag_us < STANDSTILL_US and sample.core_wait > DELAYED:
         return True
     return _core_wait_us(sample) >= max(sample.lag_us, LATE_US) / 2
@@ -353,8 +387,13 @@ def _look_at_lateness(
     if sample.lag_us >= STANDSTILL_US and sample.core_wait and is_stopped:
         yield STOOD_STILL, "", f"it did nothing for {sample.lag_us / 1e6:.1f} s", sample.lag_us
     elif waited_us >= LATE_US and not is_strained:
-        where = "" if sample.lag_us >= LATE_US else " in a worker process"
-        yield UNCLEAR, "", f"requests waited up to {waited_us / 1000:.0f} ms{where}", waited_us
+        yield _describe_lateness(sample, waited_us)
+
+
+def _describe_lateness(sample: MemberSample, waited_us: int) -> Found:
+    is_own = sample.lag_us >= max(LATE_US, waited_us - STANDSTILL_US)
+    where = "" if is_own else " in a worker process"
+    return UNCLEAR, "", f"requests waited up to {waited_us / 1000:.0f} ms{where}", waited_us
 
 
 def _look_at_processor(
@@ -374,14 +413,27 @@ def _look_at_processor(
     ):
         text = f"{sample.connections / seconds:.0f} a second; {late}"
         yield CONNECTIONS, "", text, waited_us
-    elif sample.cpu_own >= BUSY or _reads_in_bulk(sample, seconds):
+    elif _is_busy(sample) or _reads_in_bulk(sample, seconds):
         calls = "".join(f"{one.calls / seconds:.0f} {one.method}, " for one in sample.calls[:2])
         sent = f"{sample.sent_bytes / seconds / 1e6:.0f} MB sent"
-        yield CLIENTS, "", f"per second: {calls}{sent}; {late}", waited_us
+        cause = CLIENTS if _has_clients(sample, seconds) else OWN_WORK
+        yield cause, "", f"per second: {calls}{sent}; {late}", waited_us
     elif _lacks_core(sample) and sample.lag_us >= LATE_US / 4:
         missing = sample.core_wait or sample.cpu_waiting
         share = f"a core was missing {missing / 10:.0f} % of the time"
         yield OTHER_PROGRAMS, "", f"{share}; {late}", waited_us
+
+
+def _is_busy(sample: MemberSample) -> bool:
+    """Whether it worked nearly all the time, or most of it and else waited for a core."""
+    return sample.cpu_own + min(sample.core_wait, sample.cpu_own // 2) >= BUSY
+
+
+def _has_clients(sample: MemberSample, seconds: float) -> bool:
+    return (
+        sum(one.calls for one in sample.calls) >= FEW_CALLS_PER_S * seconds
+        or sample.received_bytes + sample.sent_bytes >= FEW_BYTES_PER_S * seconds
+    )
 
 
 def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
@@ -393,14 +445,22 @@ def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
     )
 
 
-def _add_effects(problem: Problem, members: Iterable[MemberHistory]) -> None:
-    """Count what clients felt anywhere while it lasted, and shortly after."""
+def list_affected(problem: Problem, members: Iterable[MemberHistory]) -> Iterator[MemberSample]:
+    """The samples of all members while it lasted, and shortly after."""
+    # Silence shows only once it fills an interval: the election that it caused is over by then.
+    is_seen_late = problem.cause is NO_LEADER or problem.evidence == NO_HEARTBEAT
+    began_ms = problem.began_ms - (GAP_MS if is_seen_late else 0)
     for member in members:
-        first = bisect_right(member.samples, problem.began_ms, key=_ENDED)
+        first = bisect_right(member.samples, began_ms, key=_ENDED)
         end = bisect_right(member.samples, problem.ended_ms + GAP_MS, key=_ENDED)
-        for sample in member.samples[first:end]:
-            problem.leader_changes = max(problem.leader_changes, sample.leader_changes)
-            problem.failed += sample.failed
+        yield from member.samples[first:end]
+
+
+def _add_effects(problem: Problem, members: Iterable[MemberHistory]) -> None:
+    """Count what clients felt anywhere."""
+    for sample in list_affected(problem, members):
+        problem.leader_changes = max(problem.leader_changes, sample.leader_changes)
+        problem.failed += sample.failed
 
 
 def describe(problem: Problem, clock: Callable[[int], str]) -> list[str]:

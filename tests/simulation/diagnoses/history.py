@@ -113,6 +113,7 @@ class Member:
         """The size of each that it has now."""
         self.term = self.leader_id = self.accepted = self.delayed = 0
         self.slept_s = self.cpu_s = self.core_wait_s = self.turned_s = self.late_s = 0.0
+        self.hung_s = 0.0
         self.is_disk_full = self.turns = False
         self.membership = history
         self.machine = SimpleNamespace(
@@ -161,7 +162,11 @@ class Member:
             self.figures, self.leader_id = Figures(), 0
             self.recorder = SteppedRecorder(self, history.folder / f"m{self.member_id}")
         self.is_disk_full = "full disk" in faults
-        self.cpu_s += STEP_S * (0.9 if "handshakes" in faults else 0.02)
+        self.cpu_s += STEP_S * (0.9 if {"handshakes", "catching up"} & faults.keys() else 0.02)
+        if "hung worker" in faults:
+            self.hung_s += STEP_S
+        elif self.hung_s:
+            self.figures.worker_lag_s, self.hung_s = self.hung_s, 0.0
         self.accepted += 100 * ("handshakes" in faults)
         self.core_wait_s += STEP_S * (0.35 if "hogs" in faults else 0.002)
         self.late_s = history.rng.choice((0, faults.get("hogs", 0.002)))

@@ -7,12 +7,19 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample, MethodSample, PeerSample
+from etcdwire.own_services.samples import (
+    SAMPLE_VERSION,
+    MemberSample,
+    MethodSample,
+    PeerSample,
+    SamplesResponse,
+)
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkvctl.__main__ import run
@@ -30,6 +37,7 @@ from raftkvctl.cluster.diagnosing import (
     END_MS,
     _as_json,
     _clock,
+    _read_history,
     conclude,
     find_span,
     list_known,
@@ -88,8 +96,13 @@ CASES = {
                                      "sync_longest_us": 200_000, "cpu_waiting": 800,
                                      "core_wait": 200}, "the disk of m1 was slow"),
     "hung store": ({"commit_wait_us": 12_000_000}, "the disk of m1 was slow"),
-    "store behind a busy loop": ({"commit_wait_us": 12_000_000, "cpu_own": 990},
-                                 "clients kept m1 busy"),
+    "store behind a busy loop": ({"commit_wait_us": 12_000_000, "cpu_own": 990}, "m1 was busy"),
+    "catching up": ({"cpu_own": 920, "lag_us": 3_400_000, "core_wait": 113,
+                     "calls": [MethodSample("Status", 2)]}, "m1 was busy"),
+    "clients on a shared core": ({"cpu_own": 650, "core_wait": 300, "lag_us": 90_000,
+                                  "calls": [MethodSample("Put", 9000)]}, "clients kept m1 busy"),
+    "mostly its own work": ({"lag_us": 400_000, "cpu_own": 500, "core_wait": 110}, "m1 was late"),
+    "frozen, by version 1": ({"lag_us": 4_000_000, "cpu_waiting": 440, "version": 0}, "m1 was late"),
     "slow link": ({"peers": [PeerSample(2, 90_000, 400_000), PeerSample(3, 500, 2000)]},
                   "the network between m1 and m2 was slow or lost packets"),
     "lost packets": ({"peers": [PeerSample(2, 9000, 230_000), PeerSample(3, 500, 2000)]},
@@ -136,7 +149,7 @@ CASES = {
     "lost worker": ({"workers_lost": 1}, "a worker process of m1 ended"),
     "no idea": ({"lag_us": 400_000, "cpu_own": 500, "cpu_waiting": 700, "core_wait": 2},
                 "m1 was late, and it is unclear why"),
-    "core": ({"lag_us": 400_000, "cpu_own": 500, "core_wait": 80},
+    "core": ({"lag_us": 400_000, "cpu_own": 100, "core_wait": 80},
              "other programs kept the processors of m1 busy"),
     "dead peer": ({"peers": [PeerSample(3, trouble="[Errno 111] Connection refused")]},
                   "m1 could not reach m3"),
@@ -185,7 +198,7 @@ def test_a_pause_of_a_member_and_its_workers_is_one_problem(reported: int) -> No
 def test_a_member_without_a_processor_answers_no_heartbeat(lag_us: int) -> None:
     members = cluster(peers=[PeerSample(2), PeerSample(3, 500, 2000)])
     for sample in members[1].samples[9:14]:
-        sample.cpu_waiting, sample.lag_us = 900, lag_us
+        sample.core_wait, sample.lag_us = 900, lag_us
     first, *_ = find_problems(members)
     is_late = lag_us > 1_000_000
     expected = "other programs kept the processors of m2" if is_late else "m1 could not reach m2"
@@ -529,6 +542,61 @@ def test_failures_without_a_known_cause_are_told(monkeypatch, capsys) -> None:
         said = capsys.readouterr()
         assert said.out == '{"problems":[]}\n'
         assert text in said.err
+
+
+@pytest.mark.parametrize("output", ["simple", "json"])
+@pytest.mark.parametrize(
+    ("changes", "note"),
+    [
+        ({"failed": 2}, "No cause is known, but 8 writes"),
+        ({"leader_changes": 1, "term": 3}, "No cause is known, but the leader changed"),
+        ({"peers": [PeerSample(9, 400)]}, "Samples of 9 are missing"),
+        ({"version": 0}, "Some samples are of an earlier version"),
+    ],
+)
+def test_a_problem_of_another_time_hides_no_note(
+    changes: dict, note: str, output: str, monkeypatch, capsys
+) -> None:
+    members = cluster(**changes)
+    members[0].samples[1] = quiet(1, is_disk_full=True, failed=5)
+    monkeypatch.setattr("raftkvctl.cluster.diagnosing._read", lambda _: (members, []))
+    monkeypatch.setattr(time, "time", lambda: quiet(24).ended_ms / 1000)
+    assert run(["diagnose", "-w", output]) == 0
+    said = capsys.readouterr()
+    assert "was full" in said.out
+    assert said.err.startswith(note)
+
+
+def test_who_was_read_first_lacks_no_samples(monkeypatch, capsys) -> None:
+    def read(_: object) -> tuple[list[MemberHistory], list[str]]:
+        members = cluster()
+        del members[1].samples[16:]
+        monkeypatch.setattr(time, "time", lambda: quiet(24).ended_ms / 1000)
+        return members, []
+
+    monkeypatch.setattr("raftkvctl.cluster.diagnosing._read", read)
+    monkeypatch.setattr(time, "time", lambda: quiet(15).ended_ms / 1000)
+    assert run(["diagnose"]) == 0
+    assert capsys.readouterr().out.startswith("Nothing unusual")
+
+
+@pytest.mark.parametrize(("version", "is_changed"), [(0, False), (SAMPLE_VERSION, True)])
+def test_the_first_leader_is_no_change(version: int, *, is_changed: bool) -> None:
+    first = quiet(0, uptime_ms=STEP_MS, leader_changes=1, version=version, is_disk_full=True)
+    (problem,) = list_problems([MemberHistory("m1", 1, [first])], first.ended_ms)
+    assert bool(problem.leader_changes) == is_changed
+
+
+def test_a_member_behind_a_proxy_has_its_own_name_and_does_not_lead_without_a_leader() -> None:
+    samples = [quiet(n, leader_id=0, peers=[PeerSample(2)]) for n in range(2)]
+    answers = iter(
+        [SamplesResponse(None, "m1", samples), SamplesResponse(), StandbyStatusResponse()]
+    )
+    client: Any = SimpleNamespace(call=lambda *_, **__: next(answers))
+    history = MemberHistory("proxy", 0)
+    _read_history(client, history)
+    (problem,) = find_problems([history])
+    assert problem.title.startswith("m1 knew no leader")
 
 
 def test_a_change_of_leaders_is_not_nothing() -> None:
