@@ -78,6 +78,14 @@ def test_the_secret_is_checked(content, reason):
         assert followed.endpoints == ("https://10.0.0.1:2379", "https://10.0.0.2:2379")
 
 
+@pytest.mark.parametrize("line_end", [" ", "\n    ", "\r\n"])
+def test_credentials_are_written_in_lines_that_the_engine_reads(authorities, line_end):
+    pair = authorities.client
+    content = {"endpoints": URLS, "certificate": pair.certificate, "private-key": pair.key}
+    pasted = {field: text.replace("\n", line_end) for field, text in content.items()}
+    assert decode_followed(pasted) == decode_followed(content)
+
+
 def test_credentials_are_files_that_only_the_engine_reads(paths, authorities):
     pair = authorities.client
     followed, reason = decode_followed(

@@ -8,7 +8,7 @@ import ops
 
 from etcd_charm.cluster.settings import Option, Problem, Settings, describe_unreadable
 from etcd_charm.cluster.urls import has_login
-from etcd_charm.workload.certificates import is_locked, is_pair, keep_certificates
+from etcd_charm.workload.certificates import is_locked, is_pair, keep_certificates, rewrite_key
 from etcd_charm.workload.engines.interface import Followed
 
 OPTION: Final = "follow"
@@ -48,6 +48,8 @@ def decode_followed(content: Mapping[str, str]) -> tuple[Followed, str]:
     urls = tuple(url.strip() for url in texts.pop("endpoints").split(",") if url.strip())
     is_ca = not texts["ca"] or bool(keep_certificates(texts["ca"]))
     texts["ca"] = keep_certificates(texts["ca"])
+    texts["certificate"] = keep_certificates(texts["certificate"]).strip() or texts["certificate"]
+    texts["key"] = rewrite_key(texts["key"]).strip()
     followed = Followed(urls, **texts)
     wrong = [url for url in urls if not _is_url(url)]
     reason = ""
