@@ -319,6 +319,18 @@ def test_defrag_rolls_and_the_raft_leader_is_last(bench):
     assert results["output"].endswith("etcd0: 4M -> 1M")
 
 
+def test_defrag_goes_past_a_learner_of_etcd(bench):
+    b = bench(units=dict(THREE))
+    state = b.found(config={"engine": "etcd"})
+    b.engine.cluster.add_learner("https://10.0.0.1:2380", 0)
+    _, learner = b.engine.cluster.members.values()
+    learner.name, learner.is_running = "etcd1", True
+    output = run_action(b, "defrag", state)["output"]
+    assert output == "etcd1: not defragmented, it is still joining\netcd0: 4M -> 1M"
+    with pytest.raises(testing.ActionFailed, match="still joining"):
+        run_action(b, "defrag", state, member="etcd1")
+
+
 def test_defrag_stops_at_a_member_that_does_not_answer(bench):
     b, state = with_three(bench)
     silence(b, "etcd1")

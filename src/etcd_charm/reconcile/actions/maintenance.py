@@ -74,6 +74,11 @@ class MaintenanceActions:
                 raise ActionRefused(f"{', '.join(silent)} does not answer: " + "; ".join(lines))
             if apart := [m for m in view.members if not m.takes_part]:
                 raise ActionRefused(f"{status.describe_absent(apart)}: " + "; ".join(lines))
+            if member.is_learner and facts.settings.engine == "etcd":  # it refuses the call
+                lines.append(f"{name_of(member)}: not defragmented, it is still joining")
+                if chosen == [member]:
+                    raise ActionRefused(lines[-1])
+                continue
             before, after = self.context.workload.maintenance.defragment(member.client_urls[0])
             lines.append(f"{name_of(member)}: {format_size(before)} -> {format_size(after)}")
             event.log(lines[-1])
