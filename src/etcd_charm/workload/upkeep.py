@@ -25,6 +25,7 @@ PAUSE_LEASE = int.from_bytes(b"jujupaus", "big")
 """A cluster grants an id only once at a time. Unlike a key, a lease makes no revision and no event."""
 PAUSE_LEASE_S = 60
 """Longer than a member takes to stop. An action that is cut short holds other pauses up this long."""
+TEMPORARY_ROLE = "juju:alarm-disarm"
 RETRY_NOTICE = re.compile(r"^.*\nRetrying for up to .*\n", re.MULTILINE)
 """What raftkvctl tells someone who waits at a terminal: an error, and that it goes on."""
 
@@ -111,6 +112,16 @@ class Upkeep(Maintenance):
         done = self._ask(urls, ask, CALL_TIMEOUT_S)
         assert isinstance(done, int)
         return done
+
+    def save_applied_index(self, urls: Sequence[str]) -> None:
+
+        def ask(client: Client) -> None:
+            # Unlike a key, a role makes no revision and no event, and no alarm refuses it.
+            if TEMPORARY_ROLE not in client.role_list():
+                client.role_add(TEMPORARY_ROLE)
+            client.role_delete(TEMPORARY_ROLE)
+
+        self._ask(urls, ask, CALL_TIMEOUT_S)
 
     def set_role(self, urls: Sequence[str], name: str, role: str) -> None:
         self._ask(urls, lambda client: set_role(client, name, role), CALL_TIMEOUT_S)

@@ -17,7 +17,8 @@ from etcd_charm.workload import cluster_view, upkeep
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import v2_keys
 from etcd_charm.workload.machine.paths import Paths
-from kvclient import Client, ClientTLS
+from etcdwire import messages
+from kvclient import Client, ClientTLS, KvClientError
 from tests.integration.daemon.test_standby import standby_command
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.relayed_cluster import RelayedCluster
@@ -122,6 +123,32 @@ def test_a_member_that_only_clients_reach_is_cut_off(tmp_path: Path, engine: str
         wait_for(lambda: list_absent() == [], 60, "all take part")
         cluster.cut_off(cluster.members[0])
         wait_for(lambda: list_absent() == [("m0", True)], 60, "it answers, and takes no part")
+
+
+@pytest.mark.parametrize("kind", ["NOSPACE", "CORRUPT"])
+def test_what_an_alarm_of_etcd_refused_is_not_written_at_a_restart(
+    tmp_path: Path, kind: str
+) -> None:
+    if command_of("etcd") is None:
+        pytest.skip("etcd is not installed")
+    care = upkeep.Upkeep(Admin(Paths(charm=tmp_path, root=tmp_path)), Path("raftkvctl"))
+    alarm = messages.AlarmRequest(messages.AlarmAction.ACTIVATE, 1, messages.AlarmType[kind])
+    with Cluster("etcd", tmp_path) as cluster:
+        with cluster.client() as client:
+            client.put("owner", "alice")
+            client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, messages.AlarmResponse)
+            client.role_add(upkeep.TEMPORARY_ROLE)  # left by an action that was cut short
+            care.save_applied_index(cluster.endpoints)
+            with pytest.raises(KvClientError, match=r"space exceeded|corrupt cluster"):
+                client.put("owner", "bob")
+        assert care.disarm_alarms(cluster.endpoints) == 1
+        care.save_applied_index(cluster.endpoints)
+        cluster.members[0].stop()
+        cluster.start_members()
+        cluster.wait_healthy()
+        with cluster.client() as client:
+            assert client.get("owner") == b"alice"
+            assert (client.status().revision, client.role_list()) == (2, ())
 
 
 @pytest.mark.parametrize("name", ["since", "at"])

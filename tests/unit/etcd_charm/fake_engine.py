@@ -426,7 +426,11 @@ class FakeEngine:
         self.lapse_checks += 1
 
     def disarm_alarms(self, urls: Sequence[str]) -> int:
+        self.cared.append(("disarm", urls[0], True))
         return 1
+
+    def save_applied_index(self, urls: Sequence[str]) -> None:
+        self.cared.append(("save", urls[0], True))
 
     def hash_data(self, url: str, revision: int) -> Fingerprint:
         return Fingerprint(self.hashes.get(url, 5), 3)

@@ -442,6 +442,15 @@ def test_a_hook_looks_whether_a_disarmed_alarm_is_back(bench):
     assert b.engine.wakes[-1][1] == "an alarm may be back"
 
 
+@pytest.mark.parametrize(
+    ("engine", "calls"), [("etcd", ["save", "disarm", "save"]), ("raftkv", ["disarm"])]
+)
+def test_an_etcd_saves_its_index_around_the_end_of_alarms(bench, engine, calls):
+    b = bench()
+    run_action(b, "alarm-disarm", b.found(config={"engine": engine}))
+    assert [call[0] for call in b.engine.cared] == calls
+
+
 def test_no_alarm_is_said_too(bench):
     b = bench()
     assert run_action(b, "alarm-list", b.found())["output"] == "no alarm is raised"

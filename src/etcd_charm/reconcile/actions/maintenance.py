@@ -101,7 +101,13 @@ class MaintenanceActions:
 
     def _disarm(self, event: ops.ActionEvent) -> None:
         _, facts = self.context.observe()
-        count = self.context.workload.maintenance.disarm_alarms(list_urls(demand_view(facts)))
+        members, urls = self.context.workload.maintenance, list_urls(demand_view(facts))
+        replays = facts.settings.engine == "etcd"
+        if replays:  # also before: a member may restart, or this action end, between the calls
+            members.save_applied_index(urls)
+        count = members.disarm_alarms(urls)
+        if replays:
+            members.save_applied_index(urls)
         if count:
             self.context.workload.schedule_wake(facts.unit, ALARM_BACK_S, "an alarm may be back")
         event.set_results({"count": str(count), "output": f"{count} alarm(s) disarmed"})
