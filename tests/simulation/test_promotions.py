@@ -32,6 +32,7 @@ from etcdwire.own_services.standby import SERVICE, StandbyStatusResponse, is_sto
 from etcdwire.protobuf import Message, decode, encode
 from kvclient import Client, KvClientError, RequestError, Unavailable
 from kvclient.archive.phases import read_part
+from kvclient.methods.applied_index import TEMPORARY_ROLE
 from raftkv.api.access import Caller
 from raftkv.api.host import Waiter
 from raftkv.api.services import UNARY
@@ -227,6 +228,7 @@ class PrimaryClient(Client):
         world = self.world
         is_brought = path.startswith((b"/etcdserverpb.Lease/", b"/etcdserverpb.Auth/"))
         is_brought &= world.primary.machine.standby.phase != Phase.RETIRED  # asked for its header
+        is_brought &= not path.endswith((b"/RoleAdd", b"/RoleDelete"))  # these ask for nothing
         assert cast(Turn, self.turn).is_taken or not is_brought, "older answers may replace it"
         if self.switching and path.endswith((b"/HandOver", b"/Alarm")):
             assert not self.switching.is_doubted, "the primary may have another history"
@@ -641,7 +643,7 @@ class World:
             assert writable[0].machine.kv.numbers(row.key) == numbers
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
-        assert writable[0].machine.auth.roles.keys() == self.roles
+        assert writable[0].machine.auth.roles.keys() - {TEMPORARY_ROLE} == self.roles
         self.promotions = writable[0] is not self.primary
         if self.promotions and self.primary.is_old_etcd:
             self.fill(self.primary)

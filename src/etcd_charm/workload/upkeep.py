@@ -17,6 +17,7 @@ from etcd_charm.workload.machine import host
 from etcdwire import messages
 from etcdwire.errors import LEASE_EXISTS
 from kvclient import Client, KvClientError, RequestError
+from kvclient.methods.applied_index import save_applied_index
 
 CALL_TIMEOUT_S = 10.0
 SLOW_TIMEOUT_S = 1800.0
@@ -25,7 +26,6 @@ PAUSE_LEASE = int.from_bytes(b"jujupaus", "big")
 """A cluster grants an id only once at a time. Unlike a key, a lease makes no revision and no event."""
 PAUSE_LEASE_S = 60
 """Longer than a member takes to stop. An action that is cut short holds other pauses up this long."""
-TEMPORARY_ROLE = "juju:alarm-disarm"
 RETRY_NOTICE = re.compile(r"^.*\nRetrying for up to .*\n", re.MULTILINE)
 """What raftkvctl tells someone who waits at a terminal: an error, and that it goes on."""
 
@@ -114,14 +114,7 @@ class Upkeep(Maintenance):
         return done
 
     def save_applied_index(self, urls: Sequence[str]) -> None:
-
-        def ask(client: Client) -> None:
-            # Unlike a key, a role makes no revision and no event, and no alarm refuses it.
-            if TEMPORARY_ROLE not in client.role_list():
-                client.role_add(TEMPORARY_ROLE)
-            client.role_delete(TEMPORARY_ROLE)
-
-        self._ask(urls, ask, CALL_TIMEOUT_S)
+        self._ask(urls, save_applied_index, CALL_TIMEOUT_S)
 
     def set_role(self, urls: Sequence[str], name: str, role: str) -> None:
         self._ask(urls, lambda client: set_role(client, name, role), CALL_TIMEOUT_S)

@@ -64,6 +64,19 @@ def test_a_switch_that_is_given_up_leaves_no_alarm(primary: Cluster) -> None:
         assert client.put("a", "2")
 
 
+def test_what_a_stop_refused_is_not_written_at_a_restart(primary: Cluster) -> None:
+    with primary.client() as client:
+        stopped = StoppedEtcd(client, MARK)
+        client.role_add("meanwhile")  # a start then replays what follows, but not the alarm
+        assert_stopped(client)
+        stopped.go_on()
+    primary.members[0].stop()
+    primary.start_members()
+    primary.wait_healthy()
+    with primary.client() as client:
+        assert (client.get("a"), client.role_list()) == (b"1", ("meanwhile",))
+
+
 @pytest.mark.parametrize("is_full_before", [True, False])
 def test_a_switch_that_is_given_up_leaves_no_alarm_that_is_not_obeyed(
     primary: Cluster, *, is_full_before: bool

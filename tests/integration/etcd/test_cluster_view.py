@@ -19,6 +19,7 @@ from etcd_charm.workload.backups import v2_keys
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from kvclient import Client, ClientTLS, KvClientError
+from kvclient.methods.applied_index import TEMPORARY_ROLE
 from tests.integration.daemon.test_standby import standby_command
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.relayed_cluster import RelayedCluster
@@ -137,7 +138,7 @@ def test_what_an_alarm_of_etcd_refused_is_not_written_at_a_restart(
         with cluster.client() as client:
             client.put("owner", "alice")
             client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, messages.AlarmResponse)
-            client.role_add(upkeep.TEMPORARY_ROLE)  # left by an action that was cut short
+            client.role_add(TEMPORARY_ROLE)  # left by an action that was cut short
             care.save_applied_index(cluster.endpoints)
             with pytest.raises(KvClientError, match=r"space exceeded|corrupt cluster"):
                 client.put("owner", "bob")

@@ -405,12 +405,7 @@ class Maintenance(Protocol):
         """Take back all alarms; return how many there were."""
 
     def save_applied_index(self, urls: Sequence[str]) -> None:
-        """Have all members of an etcd note on disk how much of the log they have applied.
-
-        Version 3.4 does so with changes of keys, users and roles, but not of alarms. A member that
-        starts applies the later entries again. Once the alarm has ended, that member alone would
-        carry out the writes that all had refused.
-        """
+        """Have all members of an etcd note on disk how much of the log they have applied."""
 
     def read_revision(self, url: str) -> int:
         """Return the revision that one member has applied."""

@@ -1,0 +1,21 @@
+"""Making the members of an etcd save how much of the log they have applied.
+
+Version 3.4 does so with changes of keys, users and roles, but not of alarms. A member that starts
+applies the later entries again. Once an alarm has ended, that member alone would carry out the writes
+that all had refused.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+from kvclient.client import Client
+from kvclient.errors import RequestError
+
+TEMPORARY_ROLE: Final = "raftkv:alarm-disarm"
+
+
+def save_applied_index(client: Client) -> None:
+    """Add and delete a role. Unlike a key, it makes no revision or event, and no alarm refuses it."""
+    with suppress(RequestError):  # it may be left over; any other refusal comes again below
+        client.role_add(TEMPORARY_ROLE)
+    client.role_delete(TEMPORARY_ROLE)
