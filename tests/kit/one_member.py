@@ -204,6 +204,9 @@ class OneMember:
     def standby(self) -> StandbyState:
         return self.machine.standby
 
+    def lacks_room(self) -> bool:
+        return self.is_disk_full
+
     def explain_full(self) -> ApiError:
         return find_write_refusal(self.standby) or NO_SPACE
 

@@ -238,6 +238,9 @@ class Host(Protocol):
     def is_disk_full(self) -> bool:
         """Whether clients' writes are refused for want of space."""
 
+    def lacks_room(self) -> bool:
+        """Whether they are, or would be after the next few; asks the disks."""
+
     @property
     def is_full(self) -> bool:
         """Whether nothing is taken that needs room: the backend uses more than its quota, for instance."""

@@ -571,6 +571,10 @@ class Driver:
         """Whether writes are refused for want of space."""
         return self._space.is_full
 
+    def lacks_room(self) -> bool:
+        """See ``api.host.Host``."""
+        return self._space.lacks_room()
+
     @property
     def is_swamped(self) -> bool:
         """See ``following.proposals.LoopHost``."""

@@ -16,6 +16,7 @@ import pytest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
 from raftkv.replica.members.levels import STANDBYS
+from raftkv.server.disks.space import Space
 from raftkv.server.following.calls import announce
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import takes_writes, wait_equal
@@ -284,6 +285,14 @@ def test_a_follower_with_a_full_store_falls_behind(
         wait_for(keeps_up, 60, "it has caught up")
         assert impatient.hash_kv().hash == client.hash_kv().hash
         wait_for(lambda: is_written(impatient), 20, "it takes writes")
+
+
+def test_a_full_disk_is_known_before_a_write_fails(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "log", size_mib=64) as disk:
+        space = Space([tmp_path, disk])
+        assert not space.lacks_room()
+        fill(disk)
+        assert space.lacks_room()
 
 
 @pytest.mark.parametrize("is_log_apart", [False, True])

@@ -63,7 +63,7 @@ def encode_peer_members(host: Host) -> bytes:
             row["clientURLs"] = list(member.client_urls)
         if member.member_id in progress:
             row["matchIndex"] = progress[member.member_id].match
-        if member.member_id == host.member_id and host.is_disk_full:
+        if member.member_id == host.member_id and host.lacks_room():
             row["isDiskFull"] = True
         rows.append(row)
     return json.dumps(rows, separators=(",", ":")).encode() + b"\n"

@@ -14,9 +14,11 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from raftkv.disk_answers import RESERVE_BYTES, allocate, has_room, says_full
+from raftkv.disk_answers import RESERVE_BYTES, allocate, free_bytes, has_room, says_full
 
 NAME: Final = "reserve"
+LEAST_BYTES: Final = RESERVE_BYTES // 4
+"""A disk with less is as good as full."""
 _LOG: Final = logging.getLogger("raftkv.space")
 
 
@@ -77,6 +79,16 @@ class Space:
         _LOG.info("%s: the disk has room again: writes are served", self._files[0].parent)
         return True
 
+    def lacks_room(self) -> bool:
+        """Whether a disk is full, also if no write has shown that yet."""
+        with contextlib.suppress(OSError):  # the next write hears of it
+            folders = (file.parent for file in self._files)
+            # Root may have more than is called free.
+            return self.is_full or any(
+                free_bytes(one) < LEAST_BYTES and not has_room(one, LEAST_BYTES) for one in folders
+            )
+        return False
+
     def _has_room(self) -> bool:
         """Twice the reserve: taking it must not fill the disk at once."""
         return all(has_room(file.parent, 2 * RESERVE_BYTES) for file in self._files)
@@ -85,5 +97,5 @@ class Space:
 def make_room(directories: Iterable[Path]) -> None:
     """Before anything is opened on a disk that may be full: give the reserve up."""
     for directory in directories:
-        if directory.is_dir() and not has_room(directory, RESERVE_BYTES // 4):
+        if directory.is_dir() and not has_room(directory, LEAST_BYTES):
             (directory / NAME).unlink(missing_ok=True)

@@ -17,7 +17,7 @@ from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
-from raftkv.disk_answers import says_full
+from raftkv.disk_answers import RESERVE_BYTES, says_full
 from raftkv.replica.state.standby import (
     Phase,
     StandbyCommand,
@@ -60,8 +60,13 @@ COMPARE_S: Final = 2.0
 """A primary repeats the last revision, or refuses, within this time; unless that has no change left."""
 ROOM_HOLDS_S: Final = 1.0
 """So long a leader with a full disk relies on the room of the others."""
+ROOM_HOLDS_BYTES: Final = RESERVE_BYTES // 8
+"""For so many bytes of changes any leader relies on it: they fit into the reserve of a full disk."""
 ROOM_RETURNS_S: Final = 2.0
 """A disk that a snapshot of the primary had filled is known to have room again within this time."""
+OTHERS_FULL: Final = (
+    "the standby's disk is full on {}: free space there, and it catches up by itself"
+)
 DATA_LOST: Final = (
     "the primary retired for this cluster, which has no data any more: restore a snapshot here, or let "
     "the old data take writes again there: with `raftkvctl standby promote --force`, or for an etcd "
@@ -109,6 +114,8 @@ class Follower(threading.Thread):
         self._large = large
         self._ask_room = ask_room
         self._room_until_s = -math.inf
+        self._unasked_bytes = 0
+        """Of the changes that were taken since the members were asked for room."""
         self._is_over = threading.Event()
         self._source = Source(settings)
         self._backlog: Backlog | None = None
@@ -277,30 +284,41 @@ class Follower(threading.Thread):
         self._progress.compared_at_s = time.monotonic() + COMPARE_S
         try:
             for cluster_id, rows in backlog.changes():
-                self._demand_room()
                 if self._has_ended():
                     return
                 for command in course.take(cluster_id, rows, note):
+                    self._claim_room(len(command))
                     proposals.submit(command)
                 self._progress.compared_at_s = -math.inf
                 self._has_named_disk &= self._host.is_disk_full
         finally:
             self._progress.compared_at_s = math.inf
 
+    def _claim_room(self, size_bytes: int) -> None:
+        """Count a command, and ask for room again when that is due; see ``_demand_room``."""
+        self._unasked_bytes += size_bytes
+        is_due = self._host.is_disk_full and time.monotonic() >= self._room_until_s
+        if is_due or self._unasked_bytes > ROOM_HOLDS_BYTES:
+            self._demand_room()
+
     def _demand_room(self) -> None:
-        """Take no changes onto full disks: members whose logs are full cannot elect a leader.
+        """Take nothing onto full disks: members whose logs are full cannot elect a leader.
+
+        This member's own disk says little, as a full leader hands over to the last one with room.
 
         Raises:
-            NotAppliedError: neither this member has room, nor a majority.
+            NotAppliedError: disks are full, and no majority has room; or it was stopped meanwhile.
         """
-        if not self._host.is_disk_full or time.monotonic() < self._room_until_s:
-            return
-        if self._ask_room().has_quorum:
-            self._room_until_s = time.monotonic() + ROOM_HOLDS_S
-            return
-        self._is_over.wait(ROOM_RETURNS_S)  # to give up costs what was read ahead
-        if self._host.is_disk_full:
-            raise NotAppliedError(DISK_FULL)
+        for pause_s in (0, ROOM_RETURNS_S):  # to give up costs what was read ahead
+            self._is_over.wait(pause_s)
+            room = self._ask_room()
+            if self._is_over.is_set():
+                raise NotAppliedError(STOPPED)
+            if room.has_quorum or not room.full:
+                self._room_until_s, self._unasked_bytes = time.monotonic() + ROOM_HOLDS_S, 0
+                return
+        is_here = self._host.name in room.full
+        raise NotAppliedError(DISK_FULL if is_here else OTHERS_FULL.format(", ".join(room.full)))
 
     def _has_ended(self) -> bool:
         return self._is_broken or self._is_over.is_set()
@@ -323,6 +341,7 @@ class Follower(threading.Thread):
     def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
         self._download.demand_room()
+        self._demand_room()
         _LOG.info("copying %s: %s", self._endpoints, reason)
         self._progress.error = f"copying the primary: {reason}"
         with self._read_ahead(header, header.revision) as backlog:
@@ -346,6 +365,26 @@ class Follower(threading.Thread):
         if self._is_over.is_set():  # it may have taken writes meanwhile, and retired again
             raise NotAppliedError(STOPPED)
 
+    def _submit_copied(self, proposals: Proposals, command: bytes) -> None:
+        """Propose a piece of a copy, once the others have room: to give up costs another snapshot.
+
+        This member's own disk is not waited for, as the snapshot lies there until the copy ends.
+        """
+        before = self._progress.error
+        while not self._host.is_disk_full:
+            try:
+                self._claim_room(len(command))
+                break
+            except NotAppliedError as error:
+                if self._is_over.is_set():
+                    raise
+                if str(error) == DISK_FULL:
+                    self._unasked_bytes = 0
+                    break
+                self._note(str(error))
+        self._progress.error = before
+        proposals.submit(command)
+
     def _load_copy(self, header: ResponseHeader, backlog: Backlog) -> int:
         """Read a snapshot first: what is here can be read until then. Returns its revision."""
         source, source_id = self._source.pin(header), header.cluster_id
@@ -358,7 +397,7 @@ class Follower(threading.Thread):
             state = self._begin(source_id)
             self._progress.are_users_doubted = False
             proposals = Proposals(self._host, term=self._term)
-            copy = Copy(state.number, source_id, proposals.submit)
+            copy = Copy(state.number, source_id, partial(self._submit_copied, proposals))
             import_file(snapshot, copy)
             copy.complete()
             return proposals.finish()[0]

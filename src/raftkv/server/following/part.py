@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdwire.errors import ApiError, Code, RequestError
@@ -105,10 +106,9 @@ class Following:
             member = data_dir.paths(host.config)[0]
             self.progress, self._term = Progress(self._clock()), host.term
             spool = member / f"{SPOOL_PREFIX}copy"
+            ask_room = partial(self._ask_room, is_brief=True)
             self._threads = (
-                Follower(
-                    host, settings, spool, self.progress, self._large, ask_room=self._ask_room
-                ),
+                Follower(host, settings, spool, self.progress, self._large, ask_room=ask_room),
                 Lookout(host, settings, member / f"{SPOOL_PREFIX}users", self.progress),
             )
             for thread in self._threads:
@@ -158,10 +158,10 @@ class Following:
         )
         self._switch.start()
 
-    def _ask_room(self) -> Room:
+    def _ask_room(self, *, is_brief: bool = False) -> Room:
         from raftkv.server.following.room import ask_room  # noqa: PLC0415 - see ``tick``
 
-        return ask_room(self._host, lambda: self._host.peers.peer_context)
+        return ask_room(self._host, lambda: self._host.peers.peer_context, is_brief=is_brief)
 
     def _watch_handing_over(self) -> None:
         host = self._host

@@ -5,7 +5,7 @@ from __future__ import annotations
 import http.client
 import ssl
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from typing import Final
 
@@ -27,12 +27,17 @@ class Room:
     """Whether a majority has answered, and has room."""
 
 
-def ask_room(host: LoopHost, get_context: Callable[[], ssl.SSLContext | None]) -> Room:
-    """Ask all at once, from a thread. ``get_context`` gives the present one for dialling peers."""
+def ask_room(
+    host: LoopHost, get_context: Callable[[], ssl.SSLContext | None], *, is_brief: bool = False
+) -> Room:
+    """Ask all at once, from a thread. ``get_context`` gives the present one for dialling peers.
+
+    ``is_brief``: wait for no more answers once a majority has room.
+    """
 
     def is_full(member: Member) -> bool | None:
         if member.member_id == host.member_id:
-            return host.is_disk_full
+            return ask_loop(host, host.lacks_room)
         for url in member.peer_urls:
             with suppress(OSError, ValueError, KeyError, TypeError, http.client.HTTPException):
                 answer = fetch_members(url, get_context(), ANSWER_S)
@@ -42,7 +47,15 @@ def ask_room(host: LoopHost, get_context: Callable[[], ssl.SSLContext | None]) -
 
     members = ask_loop(host, lambda: list(host.membership.members.values()))
     voters = [member for member in members if not member.is_learner]
-    with ThreadPoolExecutor(len(voters)) as pool:
-        answers = list(pool.map(is_full, voters))
-    full = sorted(one.name for one, answer in zip(voters, answers, strict=True) if answer)
-    return Room(tuple(full), 2 * answers.count(False) > len(voters))
+    pool = ThreadPoolExecutor(len(voters))
+    names = {pool.submit(is_full, voter): voter.name for voter in voters}
+    pool.shutdown(wait=False)
+    full, needed = [], len(voters) // 2 + 1
+    for asked in as_completed(names):
+        if asked.result():
+            full.append(names[asked])
+        elif asked.result() is not None:
+            needed -= 1
+        if is_brief and not needed:
+            break
+    return Room(tuple(sorted(full)), needed <= 0)

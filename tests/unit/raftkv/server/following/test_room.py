@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
+import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,16 +15,33 @@ from typing import Any
 
 import pytest
 
+from etcdwire.messages import ResponseHeader
 from raftkv.api.v2.members import encode_peer_members
 from raftkv.server.following import follower, room
 from raftkv.server.following.course import LargeRevisions
-from raftkv.server.following.proposals import NotAppliedError
+from raftkv.server.following.proposals import NotAppliedError, Proposals
 from raftkv.server.following.room import Room, ask_room
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.following import FollowSettings
 from raftkv.values import Member, MemberId, Membership
 from tests.kit.one_member import OneMember
-from tests.unit.raftkv.server.following.test_proposals import Leader
+from tests.unit.raftkv.server.following import test_proposals
+
+LEADER_FULL = Room(("m1",), has_quorum=False)
+OTHERS_FULL = Room(("m2", "m3"), has_quorum=False)
+
+
+class Leader(test_proposals.Leader):
+    name = "m1"
+
+    def lacks_room(self) -> bool:
+        return self.is_disk_full
+
+
+@pytest.fixture(autouse=True)
+def without_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(follower, "ROOM_RETURNS_S", 0)
+    monkeypatch.setattr(follower, "ROOM_HOLDS_S", math.inf)
 
 
 @contextmanager
@@ -70,23 +90,58 @@ def test_each_voter_tells_of_its_own_disk(
         assert ask_room(leader, lambda: None) == expected
 
 
-@pytest.mark.parametrize("who_has_room", ["nobody", "the others", "the leader, a moment later"])
-def test_a_full_leader_takes_changes_only_where_there_is_room(
-    who_has_room: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(follower, "ROOM_RETURNS_S", 0)
+def test_changes_do_not_wait_for_a_frozen_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(room, "ANSWER_S", None)
     leader: Any = Leader()
-    leader.is_disk_full, leader.term = True, 0
+    leader.cluster_id, leader.is_disk_full = 1, False
+    with socket.create_server(("127.0.0.1", 0)) as frozen, serve_peer("room") as url:
+        urls = url, f"http://127.0.0.1:{frozen.getsockname()[1]}", url
+        members = [Member(MemberId(n), f"m{n}", (one,), ()) for n, one in enumerate(urls, 1)]
+        leader.membership = Membership({member.member_id: member for member in members})
+        assert ask_room(leader, lambda: None, is_brief=True) == Room()
 
-    def ask() -> Room:
-        leader.is_disk_full = not who_has_room.startswith("the leader")
-        return Room(("m1",), who_has_room == "the others")
 
-    settings, spool = FollowSettings(("http://p",)), tmp_path / "copy"
-    made = follower.Follower(leader, settings, spool, Progress(0), LargeRevisions(), ask_room=ask)
-    course: Any = SimpleNamespace(take=lambda *_: [b"rows"])
+def make_follower(leader: Any, folder: Path, answers: list[Room]) -> follower.Follower:
+    settings, ask = FollowSettings(("http://127.0.0.1:1",)), partial(answers.pop, 0)
+    return follower.Follower(
+        leader, settings, folder / "copy", Progress(0), LargeRevisions(), ask_room=ask
+    )
+
+
+@pytest.mark.parametrize(
+    ("own_disk", "answers", "taken", "problem"),
+    [
+        ("full", [LEADER_FULL, LEADER_FULL], 0, "disk is full: free"),
+        ("full", [Room(("m1",))], 3, ""),
+        ("full", [LEADER_FULL, Room()], 3, ""),
+        ("room", [OTHERS_FULL, OTHERS_FULL], 2, "disk is full on m2, m3: free"),
+        ("room", [OTHERS_FULL, Room(("m2",))], 3, ""),
+        ("room", [Room(has_quorum=False)], 3, ""),
+    ],
+)
+def test_changes_are_taken_only_while_a_majority_has_room(
+    own_disk: str, answers: list[Room], taken: int, problem: str, tmp_path: Path
+) -> None:
+    leader: Any = Leader()
+    leader.is_disk_full, leader.term = own_disk == "full", 0
+    made = make_follower(leader, tmp_path, list(answers))
+    course: Any = SimpleNamespace(take=lambda *_: [bytes(1 << 20)] * 3)
     backlog: Any = SimpleNamespace(stop=None, changes=lambda: [(1, [])])
-    is_taken = who_has_room != "nobody"
-    with nullcontext() if is_taken else pytest.raises(NotAppliedError, match="disk is full"):
+    with pytest.raises(NotAppliedError, match=problem) if problem else nullcontext():
         made._take(course, backlog)
-    assert bool(leader.waiting) == is_taken
+    assert len(leader.waiting) == taken
+
+
+def test_no_snapshot_is_fetched_for_a_full_majority(tmp_path: Path) -> None:
+    made = make_follower(Leader(), tmp_path, [OTHERS_FULL, OTHERS_FULL])
+    with pytest.raises(NotAppliedError, match="disk is full on m2, m3"):
+        made._copy("there is no complete copy", ResponseHeader())
+
+
+@pytest.mark.parametrize("answers", [[OTHERS_FULL] * 5 + [Room()], [LEADER_FULL] * 2])
+def test_a_copy_waits_only_for_the_disks_of_others(answers: list[Room], tmp_path: Path) -> None:
+    leader: Any = Leader()
+    left = list(answers)
+    made = make_follower(leader, tmp_path, left)
+    made._submit_copied(Proposals(leader), bytes(3 << 20))
+    assert (left, len(leader.waiting), made._progress.error) == ([], 1, "")
