@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import tempfile
@@ -34,6 +35,8 @@ from kvclient.archive.errors import ArchiveError
 from kvclient.archive.times import format_time
 
 _PARTIAL: Final = ".part"
+_LOST: Final = (errno.EIO, errno.EBADMSG, errno.ENOENT, errno.ELOOP, errno.EISDIR)
+"""Errors of one file, unlike missing rights or too many open files."""
 _REMEDY: Final = "name that one to go there, or begin with a snapshot from behind the gap"
 _TOO_EARLY: Final = "take an older snapshot, or name a revision"
 _FOREIGN: Final = (
@@ -105,6 +108,22 @@ def list_spans(folder: Path) -> list[Span]:
     return sorted(span for entry in os.scandir(folder) if (span := parse_name(entry.name)))
 
 
+def read_file(path: Path, size_bytes: int = -1) -> bytes:
+    """The bytes of a segment, or its first ones.
+
+    Raises:
+        SegmentError: this file is lost; the others are still of use.
+        OSError: something else keeps it from being read.
+    """
+    try:
+        with path.open("rb") as file:
+            return file.read(size_bytes)
+    except OSError as error:
+        if error.errno not in _LOST:
+            raise
+        raise SegmentError(f"cannot be read ({error.strerror})") from None
+
+
 def read_end(folder: Path) -> tuple[Header, list[Row]] | None:
     """The newest segment, after which archiving goes on, and the rows of its last revision; nothing
     if there is none.
@@ -117,7 +136,7 @@ def read_end(folder: Path) -> tuple[Header, list[Row]] | None:
         return None
     path = folder / name_segment(*max(spans, key=lambda span: span.last))
     try:
-        segment = decode_segment(path.read_bytes())
+        segment = decode_segment(read_file(path))
         return segment.header, segment.read_last()
     except SegmentError as error:
         raise ArchiveError(f"{path} {error}: move it away, and run the command again") from None
@@ -163,8 +182,7 @@ class History:
         try:
             if problem:
                 raise SegmentError(problem)  # noqa: TRY301 - one place takes note of it
-            with self._path(span).open("rb") as file:
-                header = decode_header(file.read(HEADER_BYTES))
+            header = decode_header(read_file(self._path(span), HEADER_BYTES))
             if Span(header.first, header.last) != span:
                 text = f"has the revisions {header.first} to {header.last}: it was renamed"
                 raise SegmentError(text)  # noqa: TRY301 - one place says what is wrong
@@ -335,7 +353,7 @@ class History:
     def _read(self, span: Span) -> Segment | None:
         """A segment of the chain; nothing if it is damaged: then the chain goes on without it."""
         try:
-            return decode_segment(self._path(span).read_bytes())
+            return decode_segment(read_file(self._path(span)))
         except SegmentError as error:
             self._problems[span] = str(error)
             del self._headers[span]

@@ -15,7 +15,7 @@ from etcdwire.changes.rows import is_of_no_key, key_of, revision_of
 from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.protobuf import decode
 from kvclient.archive.errors import is_passing
-from kvclient.archive.folder import list_spans
+from kvclient.archive.folder import list_spans, read_file
 from kvclient.errors import RequestError
 
 if TYPE_CHECKING:
@@ -45,8 +45,8 @@ def read_newest_keys(
         if span.last < end or size >= READ_BYTES_MAX:
             break
         try:
-            rows = list(decode_segment((folder / name_segment(*span)).read_bytes()).rows())
-        except (SegmentError, FileNotFoundError):
+            rows = list(decode_segment(read_file(folder / name_segment(*span))).rows())
+        except SegmentError:
             break
         for row in reversed(rows):
             size += len(row[1])

@@ -8,7 +8,7 @@ from pathlib import Path
 from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
 from etcdwire.data_classes import frozen
 from kvclient.archive.errors import ArchiveError
-from kvclient.archive.folder import History, list_spans
+from kvclient.archive.folder import History, list_spans, read_file
 
 
 @frozen
@@ -38,7 +38,7 @@ def verify(folder: Path, report: Callable[[int], None] = lambda _: None) -> Veri
     for count, span in enumerate(spans, 1):
         name = name_segment(*span)
         try:
-            header = decode_segment((folder / name).read_bytes()).header
+            header = decode_segment(read_file(folder / name)).header
             if Span(header.first, header.last) != span:
                 raise SegmentError("was renamed")  # noqa: TRY301 - one place says what is wrong
         except SegmentError as error:

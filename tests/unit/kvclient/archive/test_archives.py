@@ -497,3 +497,20 @@ def test_the_times_of_leases_are_gathered_without_a_copy_for_each_segment(tmp_pa
     assert len(list(history.rows(4))) == 3
     assert history.leases is gathered
     assert gathered == {1: 30, 2: 40, 3: 0, 4: 50, 5: 0}
+
+
+@pytest.mark.parametrize("target", ["gone", ".", name_segment(5, 7), "/proc/self/mem"])
+def test_a_segment_that_cannot_be_read_costs_no_other(tmp_path: Path, target: str) -> None:
+    """Links stand for the faults. Nothing is mapped at address 0, so the last one gives EIO."""
+    keep(tmp_path, 2, 4)
+    (tmp_path / name_segment(5, 7)).symlink_to(target)
+    with pytest.raises(ArchiveError, match=r"cannot be read \(.*move it away"):
+        read_end(tmp_path)
+    keep(tmp_path, 8, 9)
+    assert [revision_of(row) for row in History(tmp_path, 1).rows(4)] == [2, 3, 4]
+    assert [revision_of(row) for row in History(tmp_path, 7).rows(9)] == [8, 9]
+    with pytest.raises(ArchiveError, match=r"cannot be read \(.* is revision 4"):
+        History(tmp_path, 1).demand_end()
+    found = verify(tmp_path)
+    assert found.runs == (Span(2, 4), Span(8, 9))
+    assert list(dict(found.damaged)) == [name_segment(5, 7)]
