@@ -9,12 +9,15 @@ import dataclasses
 import json
 from dataclasses import asdict, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from etcd_charm.cluster.errors import FULL_DISK
 from etcd_charm.cluster.settings import Option
 from etcd_charm.workload.machine import host
 from etcdwire.data_classes import frozen
+
+VERSION: Final = 2
+"""Version 1 names no version and has fewer fields; it is read with the defaults of the others."""
 
 
 @frozen
@@ -119,6 +122,10 @@ class Memory:
     bucket_problem: str = ""
 
 
+def _encode(memory: Memory) -> str:
+    return json.dumps({"version": VERSION, **asdict(memory)}, indent=1) + "\n"
+
+
 class MemoryFile:
     """Reads and replaces the file. Every change is on disk before the next effect."""
 
@@ -160,14 +167,14 @@ class MemoryFile:
     def change(self, **changes: Any) -> Memory:
         """Replace some fields and return the whole."""
         memory = replace(self.load(), **changes)
-        host.write_file(self._path, json.dumps(asdict(memory), indent=1) + "\n", mode=0o600)
+        host.write_file(self._path, _encode(memory), mode=0o600)
         return memory
 
     def demand_room(self) -> None:
         """Raise `OSError` if a change could not be written now."""
         trial = self._path.with_suffix(".trial")
         trial.unlink(missing_ok=True)
-        host.write_file(trial, json.dumps(asdict(self.load())), mode=0o600)
+        host.write_file(trial, _encode(self.load()), mode=0o600)
         trial.unlink()
 
     def note(self, **changes: Any) -> None:
