@@ -2,8 +2,7 @@
 
 An object appears whole or not at all. What the store has is compared with what was sent before an upload
 counts: some stores report success for one that failed. The object carries the checksum of the archive, which
-is compared when it comes back; an encrypted one (`encryption`) tells of damage by itself. Objects are
-read as they are stored, whatever `Content-Encoding` the provider has given them.
+is compared when it comes back; an encrypted one (`encryption`) tells of damage by itself.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import IO, Any, BinaryIO, Final, cast
@@ -39,10 +39,10 @@ from etcd_charm.cluster.interfaces.buckets import (
     list_outdated,
 )
 from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.backups.download import PIECE_BYTES, Download
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcd_charm.workload.machine.http_proxy import find_proxy
 
-PIECE_BYTES: Final = 1 << 20
 PART_BYTES: Final = 16 << 20
 """What is held in memory of an archive on its way."""
 READERS: Final = 8
@@ -155,9 +155,8 @@ class ObjectStore(SnapshotStore):
                 return True
             # With encryption by the server, and in some stores always, the tag is no checksum.
             digest = hashlib.sha256()
-            with closing(client.get_object(self._bucket.name, name)) as answer:
-                for piece in answer.stream(PIECE_BYTES, decode_content=False):
-                    digest.update(piece)
+            for piece in self._download(client, snapshot_id).read_pieces():
+                digest.update(piece)
         except minio.S3Error as error:
             if error.code == "NoSuchKey":
                 return False
@@ -254,6 +253,8 @@ class ObjectStore(SnapshotStore):
         with self._connect() as client, ThreadPoolExecutor(readers) as pool:
 
             def read(name: str) -> tuple[str, bytes]:
+                if not size_bytes:
+                    return name, b"".join(self._download(client, name).read_pieces())
                 try:
                     answer = client.get_object(self._bucket.name, self._name(name), 0, size_bytes)
                 except minio.S3Error as error:
@@ -261,7 +262,7 @@ class ObjectStore(SnapshotStore):
                         return name, b""
                     raise
                 with closing(answer):
-                    return name, answer.read(size_bytes or None, decode_content=False)
+                    return name, answer.read(size_bytes, decode_content=False)
 
             waiting = iter(names)
             while some := list(islice(waiting, readers)):
@@ -286,9 +287,9 @@ class ObjectStore(SnapshotStore):
         """
         digest = hashlib.sha256()
         with self._connect() as client:
-            answer = client.get_object(self._bucket.name, self._name(snapshot_id))
+            download = self._download(client, snapshot_id)
+            stream, start = download.read_pieces(), b""
             try:
-                stream, start = answer.stream(PIECE_BYTES, decode_content=False), b""
                 while len(start) < len(encryption.MAGIC) and (piece := next(stream, b"")):
                     start += piece
                 pieces: Iterable[bytes] = chain((start,), stream)
@@ -300,11 +301,13 @@ class ObjectStore(SnapshotStore):
             except encryption.DecryptionError as error:
                 raise NeedsOperator(f"{snapshot_id} {error}") from error
             finally:
-                answer.close()
-                answer.release_conn()
-        expected = answer.headers.get(f"x-amz-meta-{CHECKSUM}", "")
+                stream.close()
+        expected = download.headers.get(f"x-amz-meta-{CHECKSUM}", "")
         if expected and expected != digest.hexdigest():
             raise NeedsOperator(f"{snapshot_id} is damaged in the bucket: take another one")
+
+    def _download(self, client: minio.Minio, name: str) -> Download:
+        return Download(partial(client.get_object, self._bucket.name, self._name(name)))
 
     def _name(self, snapshot_id: str) -> str:
         path = self._bucket.path

@@ -1,0 +1,68 @@
+"""Downloads from a store whose connections break."""
+
+import io
+import random
+from contextlib import contextmanager
+
+import pytest
+
+from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.interfaces.buckets import Bucket
+from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.backups.download import FRUITLESS_TRIES, PIECE_BYTES
+from etcd_charm.workload.backups.object_store import ObjectStore
+from tests.unit.etcd_charm.test_object_store import KEY, Answers, serving
+
+CONTENT = random.Random(1).randbytes(2 * PIECE_BYTES + 9)
+
+
+@contextmanager
+def breaking(content, sizes, *, tags="", knows_ranges=True):
+    """A store whose first answers break after so many bytes each, and have these tags."""
+    sizes, tags = iter(sizes), iter(tags)
+
+    class Breaking(Answers):
+        def do_GET(self):  # noqa: N802 - as `http.server` calls it
+            start = int(self.headers.get("Range", "0").strip("bytes=-")) if knows_ranges else 0
+            self.send_response(206 if start else 200)
+            if start:
+                self.send_header("Content-Range", f"bytes {start}-{len(content) - 1}/*")
+            self.send_header("Content-Length", str(len(content) - start))
+            self.send_header("ETag", next(tags, "a"))
+            self.end_headers()
+            self.wfile.write(content[start:][: next(sizes, None)])
+
+    with serving(Breaking) as endpoint:
+        yield ObjectStore(Bucket("backups", "a", "s", endpoint))
+
+
+@pytest.mark.parametrize(
+    "sizes",
+    [
+        [0],
+        [1] * 9,
+        [PIECE_BYTES - 1, PIECE_BYTES + 1],
+        [len(CONTENT) - 1],
+        [PIECE_BYTES, *[0] * (FRUITLESS_TRIES - 1)] * 2,
+    ],
+)
+def test_a_download_resumes_wherever_it_broke(sizes):
+    with breaking(CONTENT, sizes) as store:
+        assert dict(store.read_all(["segment"])) == {"segment": CONTENT}
+    encrypted = b"".join(encryption.encrypt((CONTENT,), KEY, bytes(encryption.SALT_BYTES)))
+    with breaking(encrypted, sizes) as store:
+        store.get("renamed.tar.gz", back := io.BytesIO(), KEY)
+    assert back.getvalue() == CONTENT
+
+
+@pytest.mark.parametrize(
+    ("sizes", "options"),
+    [([5, *[0] * FRUITLESS_TRIES], {}), ([5], {"tags": "ab"}), ([5], {"knows_ranges": False})],
+    ids=["no progress", "replaced", "range ignored"],
+)
+def test_a_download_without_its_rest_fails(sizes, options):
+    with (
+        breaking(CONTENT, sizes, **options) as store,
+        pytest.raises(NeedsOperator, match="Connection broken"),
+    ):
+        store.get("a.tar.gz", io.BytesIO())
