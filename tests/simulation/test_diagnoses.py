@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,7 @@ REGRESSIONS = (618, 956)
 SAMPLE_S = 7
 """An interval, and the longest turn that may end it."""
 AWAY = {*STILL, "cut"}
+MEANWHILE_S = 15 + SAMPLE_S
 REASONS = {
     causes.RESTART: {"down"},
     causes.STOOD_STILL: {"frozen", "asleep"},
@@ -103,6 +105,14 @@ class Case:
             for at_s in (first_s, last_s):
                 assert any(one.touches(at_s, at_s, SAMPLE_S + 2) for one in reasons), problem
 
+    def check_elections(self) -> None:
+        steps = pairwise(self.history.leaders)
+        times_s = [at_s for (_, former), (at_s, one) in steps if one not in (0, former)]
+        for problem in self.problems:
+            first_s, last_s = self.find_span(problem)
+            is_near = any(first_s - MEANWHILE_S < one < last_s + MEANWHILE_S for one in times_s)
+            assert is_near or not problem.leader_changes, problem
+
     def list_moments(self, fault: Fault) -> list[float]:
         """Of a fault, but for the time that no sample has yet."""
         if fault.kind in ("added", "removed", "lead"):
@@ -164,7 +174,7 @@ class Case:
             assert not self.is_quiet(-86_000, self.history.now_s)
         assert all(one.began_ms <= one.ended_ms <= self.now_ms + 2000 for one in self.problems)
         if self.has_sure_times():
-            assert self.history.term > 1 or not any(one.leader_changes for one in self.problems)
+            self.check_elections()
             self.check_nothing_is_invented()
             self.check_all_is_named()
             self.check_quiet_times()
@@ -199,6 +209,7 @@ STORIES: dict[str, list[tuple]] = {
     "a full disk of who was removed since": [("full disk", 2, 30, 45), ("removed", 2, 90, 999)],
     "a short cut of the leader": [("cut", 1, 30, 31)],
     "a long cut of the leader": [("cut", 1, 30, 70)],
+    "an election that one hears of late": [("cut", 1, 30, 80), ("full disk", 2, 78, 90)],
     "a busy follower": [("handshakes", 2, 30, 60, 1.5)],
     "a follower that hears of its leader again": [("cut", 2, 30, 50)],
     "a member that is busy without clients": [("catching up", 2, 30, 60)],

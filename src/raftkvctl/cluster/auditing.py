@@ -21,9 +21,9 @@ from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.times import parse_time, read_time
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosing import END_MS, ask_samples, find_span
-from raftkvctl.cluster.reaching import connect_member
+from raftkvctl.cluster.reaching import Roster, connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
-from raftkvctl.options import Options, UsageError, connect
+from raftkvctl.options import Options, UsageError
 from raftkvctl.progress import with_progress
 
 LISTED: Final = 20
@@ -36,6 +36,10 @@ SKEW_MS: Final = 1000
 HEADS: Final = ("TIME (UTC)", "USER", "FROM", "REQUEST", "KEYS", "RESULT")
 NAMED_MAX: Final = 3
 """Changes of one transaction that a line names."""
+THROUGH_PROXY: Final = (
+    "A gRPC proxy leads to the log of one member only, so changes may be missing: name a member "
+    "in --endpoints"
+)
 
 
 def add_commands(
@@ -114,16 +118,20 @@ def _ask_all(
     clocks: dict[str, int] = {}
     missing = []
     unable = able = 0
-    with connect(options) as client:
-        members = client.member_list(linearizable=False)
-    for member in members:
+    roster = Roster(options)
+    for member in roster:
+        if not member.member_id:
+            missing.append(THROUGH_PROXY)
         name = member.name or f"{member.member_id:x}"
         if not member.client_urls:
             missing.append(f"{name} has not started yet")
             continue
         try:
             with connect_member(options, member) as one:
-                clocks[name] = ahead_ms = ask_samples(one, END_MS)[1] or 0
+                roster.update(one)
+                answer, told_ms = ask_samples(one, END_MS)
+                name = answer.name or name  # a proxy lists itself in place of the member
+                clocks[name] = ahead_ms = told_ms or 0
                 # One that is ahead may have been right until a moment ago.
                 since_ms = max(wanted.since_ms + min(ahead_ms, 0), 0)
                 found, gaps = _ask(one, replace(wanted, since_ms=since_ms), name)
@@ -201,13 +209,16 @@ def _row(record: dict[str, Any]) -> tuple[str, ...]:
     named = [_keys_text(change) for change in changes[:NAMED_MAX]]
     if len(changes) > NAMED_MAX:
         named.append(f"and {len(changes) - NAMED_MAX} more")
+    result = _plain(record.get("result", ""))
+    if result == "ok" and record.get("keys") == 0:
+        result = "ok, changed nothing"
     return (
         str(record["time"]).replace("T", " ").removesuffix("Z"),
         _plain(record.get("user", "")) or "-",
         _plain(record.get("remote", "")) or "-",
         _plain(record.get("method", "")),
         ", ".join(named),
-        _plain(record.get("result", "")),
+        result,
     )
 
 

@@ -70,8 +70,8 @@ NO_FILES: Final = Cause(
 )
 MEMORY: Final = Cause(
     3,
-    "the machine of {member} had too little memory",
-    "move other programs away, or give the machine more memory",
+    "the machine of {member} was held up by paging",
+    "if little memory is free, add some or move programs away; else check the limits of services",
 )
 CLOCK: Final = Cause(
     4, "the clock of {member} was set", "check its time synchronisation: certificates depend on it"
@@ -126,7 +126,7 @@ CLIENTS: Final = Cause(
 OWN_WORK: Final = Cause(
     10,
     "{member} was busy",
-    "nothing if it caught up or compacted; else see raftkvctl top --cluster for costly requests",
+    "see raftkvctl top --cluster for many or costly requests; nothing if it caught up or compacted",
 )
 OTHER_PROGRAMS: Final = Cause(
     11,

@@ -37,9 +37,9 @@ from raftkvctl.cluster.diagnosis import (
     list_affected,
     look_at_part,
 )
-from raftkvctl.cluster.reaching import connect_member
+from raftkvctl.cluster.reaching import Roster, connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
-from raftkvctl.options import Options, UsageError, connect
+from raftkvctl.options import Options, UsageError
 
 AROUND_MS: Final = 300_000
 """``--at`` looks so far before and after."""
@@ -149,7 +149,7 @@ def list_notes(
         failed = f"{sum(one.failed for one in failing)} writes or changes of members failed"
         notes.append(f"No cause is known, but {failed} {_describe_time(failing)}.")
     elif changing := [one for one in untold if one.leader_changes]:
-        notes.append(f"No cause is known, but the leader changed {_describe_time(changing)}.")
+        notes.append(f"No cause is known, but a leader was elected {_describe_time(changing)}.")
     if unseen := _list_unseen(members, samples):
         notes.append(f"Samples of {', '.join(unseen)} are missing.")
     if any(one.version < SAMPLE_VERSION for one in samples):
@@ -214,10 +214,8 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
     """
     histories: dict[int, MemberHistory] = {}
     reasons: dict[int, str] = {}
-    with connect(options) as client:
-        members, applied = client.member_list(linearizable=False), 0
-    while unread := [one for one in members if one.member_id not in histories]:
-        member = min(unread, key=lambda one: not one.client_urls)  # another may know them
+    roster = Roster(options)
+    for member in roster:
         history = MemberHistory(member.name or f"{member.member_id:x}", member.member_id)
         histories[member.member_id] = history
         if not member.client_urls:
@@ -225,21 +223,19 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
             continue
         try:
             with connect_member(options, member) as client:
+                roster.update(client)
                 _read_history(client, history)
-                # Who was asked first may be cut off, and not know who has come or gone.
-                if (index := client.status().raft_applied_index) > applied:
-                    members, applied = client.member_list(linearizable=False), index
         except RequestError as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise
             reasons[member.member_id] = _UNABLE
         except KvClientError as error:
             reasons[member.member_id] = f"does not answer: {error.message}"
-    listed = [histories[one.member_id] for one in members]
+    listed = [histories[one.member_id] for one in roster.members]
     missing = [
         f"{one.name} {reasons[one.member_id]}" for one in listed if one.member_id in reasons
     ]
-    if _UNABLE in reasons.values() and len(missing) == len(members):
+    if _UNABLE in reasons.values() and len(missing) == len(listed):
         raise KvClientError("this server keeps no samples: raftkvd does")
     return listed, missing
 

@@ -61,9 +61,6 @@ STOLEN: Final = 100
 WAITING: Final = 300
 MEMORY_WAITING: Final = 50
 BUSY: Final = 800
-FEW_CALLS_PER_S: Final = 10
-FEW_BYTES_PER_S: Final = 10_000
-"""Health checks and monitoring stay below both."""
 BULK_BYTES_PER_S: Final = 10_000_000
 BULK_ANSWER_BYTES: Final = 256 << 10
 """Somebody who reads so much, in answers so large, reads the same again and again."""
@@ -144,7 +141,10 @@ def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
 
 
 def correct_leader_changes(members: Sequence[MemberHistory]) -> None:
-    """Keep those that an election made: a member also counts a leader that it hears of again."""
+    """Leave each election in the first sample that shows its result.
+
+    A member counts when it hears of a leader: that may be again, or long after the others.
+    """
     for member in members:
         led_term, counts_first = 0, False
         for one in member.samples:
@@ -156,6 +156,13 @@ def correct_leader_changes(members: Sequence[MemberHistory]) -> None:
                 one.leader_changes = 0
             if one.leader_id:
                 led_term = one.term
+    firsts: dict[int, MemberSample] = {}
+    for one in sorted((one for member in members for one in member.samples), key=_ENDED):
+        if one.leader_id:
+            firsts.setdefault(one.term, one)
+        if (first := firsts.get(one.term, one)) is not one:
+            first.leader_changes = max(first.leader_changes, one.leader_changes)
+            one.leader_changes = 0
 
 
 def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
@@ -416,24 +423,25 @@ def _look_at_processor(
     elif _is_busy(sample) or _reads_in_bulk(sample, seconds):
         calls = "".join(f"{one.calls / seconds:.0f} {one.method}, " for one in sample.calls[:2])
         sent = f"{sample.sent_bytes / seconds / 1e6:.0f} MB sent"
-        cause = CLIENTS if _has_clients(sample, seconds) else OWN_WORK
-        yield cause, "", f"per second: {calls}{sent}; {late}", waited_us
+        # No sample says what the time was spent on: calls may be cheap beside other work.
+        cause = CLIENTS if _reads_in_bulk(sample, seconds) else OWN_WORK
+        yield cause, "", f"per second: {calls}{sent}; {_describe_core(sample)}; {late}", waited_us
     elif _lacks_core(sample) and sample.lag_us >= LATE_US / 4:
-        missing = sample.core_wait or sample.cpu_waiting
-        share = f"a core was missing {missing / 10:.0f} % of the time"
-        yield OTHER_PROGRAMS, "", f"{share}; {late}", waited_us
+        yield OTHER_PROGRAMS, "", f"{_describe_core(sample)}; {late}", waited_us
+
+
+def _describe_core(sample: MemberSample) -> str:
+    """Both shares, whichever is blamed: the other may matter nearly as much."""
+    missing = sample.core_wait or sample.cpu_waiting
+    return (
+        f"it used {sample.cpu_own / 10:.0f} % of a core, "
+        f"and a core was missing {missing / 10:.0f} % of the time"
+    )
 
 
 def _is_busy(sample: MemberSample) -> bool:
     """Whether it worked nearly all the time, or most of it and else waited for a core."""
     return sample.cpu_own + min(sample.core_wait, sample.cpu_own // 2) >= BUSY
-
-
-def _has_clients(sample: MemberSample, seconds: float) -> bool:
-    return (
-        sum(one.calls for one in sample.calls) >= FEW_CALLS_PER_S * seconds
-        or sample.received_bytes + sample.sent_bytes >= FEW_BYTES_PER_S * seconds
-    )
 
 
 def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
@@ -470,7 +478,7 @@ def describe(problem: Problem, clock: Callable[[int], str]) -> list[str]:
         title = title[0].upper() + title[1:]
     effects = []
     if problem.leader_changes:
-        effects.append("the leader changed")
+        effects.append("a leader was elected")
     if problem.failed:
         effects.append(f"{problem.failed} writes failed")
     lines = [

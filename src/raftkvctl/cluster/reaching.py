@@ -1,9 +1,36 @@
-"""Reaching one member by the URLs that it advertises."""
+"""Reaching members by the URLs that they advertise."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kvclient import Client, Member, Unavailable
 from raftkvctl.options import Options, connect
+
+
+class Roster:
+    """The members of a cluster, as the one lists them that has applied most.
+
+    Who is asked first may be cut off, and not know who has come or gone.
+    """
+
+    def __init__(self, options: Options) -> None:
+        with connect(options) as client:
+            self.members = client.member_list(linearizable=False)
+        self._applied = 0
+
+    def __iter__(self) -> Iterator[Member]:
+        """Each one once, also those that ``update`` finds meanwhile."""
+        seen: set[int] = set()
+        while unseen := [one for one in self.members if one.member_id not in seen]:
+            member = min(unseen, key=lambda one: not one.client_urls)  # another may know them
+            seen.add(member.member_id)
+            yield member
+
+    def update(self, client: Client) -> None:
+        """Take the list of one member, if it is newer."""
+        if (index := client.status().raft_applied_index) > self._applied:
+            self.members, self._applied = client.member_list(linearizable=False), index
 
 
 def connect_member(options: Options, member: Member) -> Client:

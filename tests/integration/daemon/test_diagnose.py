@@ -194,8 +194,9 @@ def test_who_is_cut_off_hides_no_new_member(tmp_path: Path, capsys: Output) -> N
         cluster.lead(cluster.members[0])
         cluster.cut_off(cluster.members[2])
         client.member_add([f"http://127.0.0.1:{free_ports(1)[0]}"], is_learner=True)
-        assert run(["--endpoints", cluster.endpoints[2], "diagnose"]) == 0
-        assert "has not started yet" in capsys.readouterr().err
+        for command, code in ((["diagnose"], 0), (["audit", "k"], 1)):
+            assert run(["--endpoints", cluster.endpoints[2], *command]) == code
+            assert "has not started yet" in capsys.readouterr().err
 
 
 def test_a_member_of_an_earlier_version_hides_no_other(tmp_path: Path, capsys: Output) -> None:
@@ -490,7 +491,7 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
                             client.put("k", bytes(10_000))
         problems = diagnose(cluster.endpoints, capsys, 600)
     # Other work beside the test is no mistake of ``diagnose``.
-    problems = [one for one in problems if "too little memory" not in one["what"]]
+    problems = [one for one in problems if "held up by paging" not in one["what"]]
     if inflict is not other_programs:
         problems = [one for one in problems if "other programs" not in one["what"]]
     told = "\n".join(f"{one['what']}: {one['evidence']}" for one in problems)

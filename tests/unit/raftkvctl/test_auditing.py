@@ -18,3 +18,12 @@ from raftkvctl.cluster.auditing import HEADS, _row
 def test_a_key_is_shown_as_itself_and_no_terminal_obeys_it(fields: dict, shown: str) -> None:
     row = _row({"time": "2026-12-18T14:03:20.367Z", "method": "Txn", **fields})
     assert row[HEADS.index("KEYS")] == shown
+
+
+@pytest.mark.parametrize(
+    ("keys", "result", "shown"),
+    [(1, "ok", "ok"), (0, "ok", "ok, changed nothing"), (0, "timed out", "timed out")],
+)
+def test_who_found_no_key_has_not_deleted_it(keys: int, result: str, shown: str) -> None:
+    row = _row({"time": "", "method": "DeleteRange", "key": "a", "keys": keys, "result": result})
+    assert row[HEADS.index("RESULT")] == shown

@@ -100,7 +100,9 @@ CASES = {
     "catching up": ({"cpu_own": 920, "lag_us": 3_400_000, "core_wait": 113,
                      "calls": [MethodSample("Status", 2)]}, "m1 was busy"),
     "clients on a shared core": ({"cpu_own": 650, "core_wait": 300, "lag_us": 90_000,
-                                  "calls": [MethodSample("Put", 9000)]}, "clients kept m1 busy"),
+                                  "calls": [MethodSample("Put", 9000)]}, "m1 was busy"),
+    "cheap reads beside others' writes": ({"cpu_own": 950, "lag_us": 450_000,
+                                           "calls": [MethodSample("Range", 96)]}, "m1 was busy"),
     "mostly its own work": ({"lag_us": 400_000, "cpu_own": 500, "core_wait": 110}, "m1 was late"),
     "frozen, by version 1": ({"lag_us": 4_000_000, "cpu_waiting": 440, "version": 0}, "m1 was late"),
     "slow link": ({"peers": [PeerSample(2, 90_000, 400_000), PeerSample(3, 500, 2000)]},
@@ -117,7 +119,7 @@ CASES = {
                  "sync_longest_us": 900_000}, "other programs kept the processors of m1 busy"),
     "clock": ({"clock_jump_ms": -86_400_000}, "the clock of m1 was set"),
     "memory": ({"memory_waiting": 300, "sync_mean_us": 90_000, "lag_us": 400_000},
-               "the machine of m1 had too little memory"),
+               "the machine of m1 was held up by paging"),
     "watches": ({"watchers": 100_000, "cpu_own": 990}, "clients opened very many watches at m1"),
     "full disk": ({"is_disk_full": True, "failed": 7}, "the disk of m1 was full"),
     "certificate": ({"peers": [PeerSample(2, trouble="certificate has expired")]},
@@ -371,7 +373,24 @@ def test_effects_are_those_of_all_members() -> None:
     members[1].samples[12].failed = 5
     members[2].samples[12].leader_changes = 1
     text = "\n".join(describe(find_problems(members)[0], str))
-    assert "Meanwhile the leader changed and 5 writes failed." in text
+    assert "Meanwhile a leader was elected and 5 writes failed." in text
+
+
+@pytest.mark.parametrize(("number", "is_told"), [(4, True), (20, False)])
+def test_an_election_is_dated_by_who_saw_it_first(number: int, *, is_told: bool) -> None:
+    members = cluster()
+    for member, heard in zip(members, (4, 4, 20), strict=True):
+        member.samples[heard].leader_changes = 1
+        for sample in member.samples[heard:]:
+            sample.term = 3
+    members[0].samples[number].is_disk_full = True
+    (problem,) = list_problems(members, quiet(24).ended_ms)
+    assert bool(problem.leader_changes) == is_told
+
+
+def test_other_programs_do_not_hide_the_work_of_the_member() -> None:
+    (problem,) = find_problems(cluster(cpu_own=471, core_wait=534, lag_us=4_000_000))
+    assert problem.evidence.startswith("it used 47 % of a core, and a core was missing 53 %")
 
 
 def test_a_shown_time_means_the_same_to_revert_in_any_zone() -> None:
@@ -435,7 +454,7 @@ def test_a_member_keeps_its_name_at_the_start_of_a_sentence(cause: Cause, title:
 
 @pytest.mark.parametrize(
     ("waiting", "first"),
-    [(60, "m1 could not reach m2"), (400, "the machine of m1 had too little memory")],
+    [(60, "m1 could not reach m2"), (400, "the machine of m1 was held up by paging")],
 )
 def test_only_a_great_want_of_memory_explains_a_member_that_was_away(
     waiting: int, first: str
@@ -549,7 +568,7 @@ def test_failures_without_a_known_cause_are_told(monkeypatch, capsys) -> None:
     ("changes", "note"),
     [
         ({"failed": 2}, "No cause is known, but 8 writes"),
-        ({"leader_changes": 1, "term": 3}, "No cause is known, but the leader changed"),
+        ({"leader_changes": 1, "term": 3}, "No cause is known, but a leader was elected"),
         ({"peers": [PeerSample(9, 400)]}, "Samples of 9 are missing"),
         ({"version": 0}, "Some samples are of an earlier version"),
     ],
@@ -601,7 +620,7 @@ def test_a_member_behind_a_proxy_has_its_own_name_and_does_not_lead_without_a_le
 
 def test_a_change_of_leaders_is_not_nothing() -> None:
     members = cluster(leader_changes=1)
-    assert "the leader changed" in conclude(members, [quiet(10).ended_ms], [])
+    assert "a leader was elected" in conclude(members, [quiet(10).ended_ms], [])
 
 
 def test_lost_samples_are_no_quiet_time() -> None:
