@@ -22,6 +22,9 @@ from etcdwire import messages as m
 from kvclient import Client, ClientTLS, KeptLease, Lock, RequestError, Unavailable, Watch
 from raftkv.api.versions import API_VERSION
 from raftkv.proxy.namespace import SHOW_ALL_KEYS
+from raftkvctl.__main__ import run
+from raftkvctl.options import UsageError
+from raftkvctl.past.archiving import _begin
 from tests.conformance.api import runner
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
@@ -124,6 +127,21 @@ def test_cases_of_the_conformance_suite_give_the_same_answers(proxy: Proxy) -> N
     for name, steps in chosen.items():
         assert server.run_v3(name, steps) == runner.recorded()["v3"][name], name
     server.close()
+
+
+def test_audit_says_that_it_misses_the_other_members(proxy: Proxy, capsys) -> None:
+    assert run(["--endpoints", proxy.url, "--command-timeout=20s", "audit", "k"]) == 1
+    assert "the log of one member only" in capsys.readouterr().err
+
+
+def test_no_archive_begins_in_a_namespace(cluster: Cluster, tmp_path: Path) -> None:
+    with (
+        Proxy(tmp_path, ",".join(cluster.endpoints), "--namespace=team/") as proxy,
+        Client([proxy.url], timeout_s=20) as client,
+    ):
+        wait_for(lambda: is_healthy(proxy.url), 60, "the proxy")
+        with pytest.raises(UsageError, match="this proxy has a namespace"):
+            _begin(client, tmp_path, 0)
 
 
 def test_a_namespace_is_not_seen_by_its_clients(cluster: Cluster, tmp_path: Path) -> None:
