@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import http.client
+import queue
 import ssl
+import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from typing import Final
 
@@ -34,28 +35,45 @@ def ask_room(
 
     ``is_brief``: wait for no more answers once a majority has room.
     """
+    answers: queue.SimpleQueue[tuple[str, bool | None]] = queue.SimpleQueue()
 
-    def is_full(member: Member) -> bool | None:
-        if member.member_id == host.member_id:
-            return ask_loop(host, host.lacks_room)
-        for url in member.peer_urls:
-            with suppress(OSError, ValueError, KeyError, TypeError, http.client.HTTPException):
-                answer = fetch_members(url, get_context(), ANSWER_S)
-                if answer.cluster_id == host.cluster_id:
-                    return answer.is_disk_full
-        return None
+    def ask_peer(member: Member) -> None:
+        is_full = None
+        try:
+            is_full = _ask_disk(member, host.cluster_id, get_context)
+        finally:
+            answers.put((member.name, is_full))
 
-    members = ask_loop(host, lambda: list(host.membership.members.values()))
+    members, lacks_room = ask_loop(
+        host, lambda: (list(host.membership.members.values()), host.lacks_room())
+    )
     voters = [member for member in members if not member.is_learner]
-    pool = ThreadPoolExecutor(len(voters))
-    names = {pool.submit(is_full, voter): voter.name for voter in voters}
-    pool.shutdown(wait=False)
+    for voter in voters:
+        if voter.member_id == host.member_id:
+            answers.put((voter.name, lacks_room))
+        else:  # no pool: a process that ends waits for the threads of one
+            threading.Thread(
+                target=ask_peer, args=(voter,), name="raftkv-room", daemon=True
+            ).start()
     full, needed = [], len(voters) // 2 + 1
-    for asked in as_completed(names):
-        if asked.result():
-            full.append(names[asked])
-        elif asked.result() is not None:
+    for _ in voters:
+        name, is_full = answers.get()
+        if is_full:
+            full.append(name)
+        elif is_full is not None:
             needed -= 1
         if is_brief and not needed:
             break
     return Room(tuple(sorted(full)), needed <= 0)
+
+
+def _ask_disk(
+    member: Member, cluster_id: int, get_context: Callable[[], ssl.SSLContext | None]
+) -> bool | None:
+    """Whether it is full; None without an answer."""
+    for url in member.peer_urls:
+        with suppress(OSError, ValueError, KeyError, TypeError, http.client.HTTPException):
+            answer = fetch_members(url, get_context(), ANSWER_S)
+            if answer.cluster_id == cluster_id:
+                return answer.is_disk_full
+    return None

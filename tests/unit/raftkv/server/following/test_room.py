@@ -101,6 +101,22 @@ def test_changes_do_not_wait_for_a_frozen_member(monkeypatch: pytest.MonkeyPatch
         assert ask_room(leader, lambda: None, is_brief=True) == Room()
 
 
+def test_no_question_keeps_a_member_from_ending() -> None:
+    """Python waits for all threads but daemons, and a loop that has stopped answers nobody."""
+    askers: list[threading.Thread] = []
+
+    def note_asker() -> None:
+        askers.append(threading.current_thread())
+
+    leader: Any = Leader()
+    leader.cluster_id, leader.lacks_room = 1, note_asker
+    with serve_peer("room") as url:
+        members = [Member(MemberId(n), f"m{n}", (url,), ()) for n in (1, 2)]
+        leader.membership = Membership({member.member_id: member for member in members})
+        ask_room(leader, note_asker)
+    assert [one.daemon for one in askers if one is not threading.current_thread()] == [True]
+
+
 def make_follower(leader: Any, folder: Path, answers: list[Room]) -> follower.Follower:
     settings, ask = FollowSettings(("http://127.0.0.1:1",)), partial(answers.pop, 0)
     return follower.Follower(
