@@ -4,6 +4,7 @@ The primary is raftkvd or etcd, which differ in how they stop writing. Between a
 switch clients write, standbys follow, the other standby tries the same, or the member that leads the
 switch dies, or is replaced and goes on all the same. Any of them may pause while others go on. A member
 of the primary is cut off, and answers what needs no quorum. An old etcd withholds deletions.
+The primary may be far away, and a standby's disk may fill at any time.
 Whatever happens: what was acknowledged is in the cluster that takes writes, there is one in the end,
 and a standby that cannot be up to date any more says so. Planted bugs must be found.
 """
@@ -16,7 +17,7 @@ import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import count, cycle, takewhile
 from pathlib import Path
 from types import SimpleNamespace
@@ -57,7 +58,10 @@ from tests.kit.one_member import OneMember
 SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 150
 MUTANT_SEEDS = 300
 RIVAL = etcd_stop.make_mark(4, ["http://c"], 0)
+ROOMS = (Room(), Room(), Room(("m2",)), Room(("m2", "m3"), has_quorum=False))
 STEPS = 40
+CALLS_MAX = 2000
+"""Of one switch."""
 DEPTH_MAX = 2
 """So many things happen within each other; without a limit some seeds never end."""
 METHODS = {method.path: method for method in UNARY}
@@ -223,6 +227,8 @@ class PrimaryClient(Client):
         self.switching: Progress | None = None
         """That of the switch whose calls these are."""
         self.turn = standby.progress.turn
+        self.calls_count = 0
+        self.has_begun_stop = False
 
     def call(self, path: bytes, request: Message, response: type[R], **_: Any) -> R:
         world = self.world
@@ -233,6 +239,9 @@ class PrimaryClient(Client):
         if self.switching and path.endswith((b"/HandOver", b"/Alarm")):
             assert not self.switching.is_doubted, "the primary may have another history"
         assert not world.has_lone_guard(), "a member that restarts would miss writes"
+        if self.switching:
+            self.check_switch(self.switching)
+        world.now_s += world.round_trip_s
         world.happen(self.standby)
         if world.is_etcd and path.startswith(SERVICE):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
@@ -245,6 +254,14 @@ class PrimaryClient(Client):
         if not world.is_quiet and world.chance.random() < 0.003:
             raise Unavailable("the connection broke before the answer", is_ambiguous=True)
         return answer
+
+    def check_switch(self, progress: Progress) -> None:
+        self.calls_count += 1
+        assert self.calls_count < CALLS_MAX, "it never ends"
+        assert progress.is_promoting, "the status hides that it may take over"
+        if progress.is_switching and not self.has_begun_stop:
+            self.has_begun_stop = True
+            assert not self.standby.room.full, "a member would refuse writes"
 
     def dial(self, timeout_s: float | None = None) -> Any:
         """For the ends of alarms, which are sent together."""
@@ -332,6 +349,8 @@ class Standby:
     def follow(self, withheld: bytes | None = None) -> None:
         """Take over all that the primary has, but for the deletion of one key."""
         kv, theirs = self.cluster.machine.kv, self.world.primary.machine.kv
+        if not self.room.has_quorum:
+            return
         if self.phase == Phase.FOLLOWING and self.progress.differences:
             self.copy()
         elif self.phase == Phase.FOLLOWING:
@@ -371,11 +390,11 @@ class Standby:
         """What is said of a promotion is true, unless another member went on with it."""
         assert isinstance(result, float) or "AssertionError" not in result.message, result
         assert VOID.message not in str(result), "that tells an operator nothing"
+        assert progress is None or not progress.is_promoting
         if isinstance(result, ApiError) and result.code == Code.UNAVAILABLE:
             assert "may still take over" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
-            assert not self.room.full, "a member refuses writes"
         elif "could not finish" in result.message:
             assert self.phase != Phase.PRIMARY, result.message
         elif self.progress is progress and "not promoted" in result.message:
@@ -424,8 +443,8 @@ class World:
         self.paused: list[Task] = []
         if self.chance.random() < 0.2:
             self.fill(self.standbys[0].cluster)
-        elif seed % 11 == 10:
-            self.standbys[0].room = Room(("a follower",))
+        self.disks_fill = seed % 5 == 4
+        self.round_trip_s = 0.3 if seed % 7 == 6 else 0.0
         self.promotions = False
         self.stale = StaleMember(self.primary, self.chance)
         self.stale_share = self.chance.choice([0, 0.1, 0.4])
@@ -547,6 +566,8 @@ class World:
             caller.look()
         elif draw < 0.65:
             self.resume()
+        elif draw < 0.7 and self.disks_fill:
+            caller.room = self.chance.choice(ROOMS)
 
     def write(self) -> None:
         """A client tries any cluster, with any kind of write."""
@@ -621,6 +642,8 @@ class World:
         """Nobody dies any more."""
         self.is_quiet = True
         self.set_rival(m.AlarmAction.DEACTIVATE)
+        for standby in self.standbys:
+            standby.room = Room()
         while self.paused:
             self.paused.pop().resume()
         for standby in self.standbys * 2:
@@ -746,6 +769,17 @@ def test_a_promotion_that_is_cut_off_says_what_became_of_the_primary(
     for text, takes_writes in failures:
         assert takes_writes or way_out in text or "was told to retire" in text, text
         assert lost_count > 1 or not (takes_writes and way_out in text), text
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+def test_a_standby_takes_over_from_a_distant_primary(
+    clocks: Callable[[World], None], *, is_etcd: bool
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd, world.round_trip_s = True, is_etcd, 2 * switch.READY_S
+    world.standbys[1].promote()
+    assert world.standbys[1].phase == Phase.PRIMARY
 
 
 def test_a_promotion_by_force_leaves_the_primary_as_it_is(
@@ -944,6 +978,11 @@ def promote_a_full_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Switch, "_demand_room", lambda _: None)
 
 
+def ask_disks_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A disk that fills while the standby catches up does not keep it from stopping the primary."""
+    monkeypatch.setattr(Switch, "_demand_disks", cache(Switch._demand_disks))
+
+
 def overlook_rivals(monkeypatch: pytest.MonkeyPatch) -> None:
     """While another standby tries to stop the etcd as well, no leases are brought."""
     look = Lookout.look
@@ -1025,6 +1064,7 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         leave_leases_behind,
         trust_known_leases,
         promote_a_full_standby,
+        ask_disks_once,
         overlook_rivals,
         promote_in_any_term,
         promote_in_doubt,

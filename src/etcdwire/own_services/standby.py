@@ -49,6 +49,10 @@ class StandbyStatusResponse(Message):
     """Of a retired cluster: the cluster that took over."""
     hand_over: int = of(10, "uint64")
     """Of a retired cluster: the number of its last handing over. Former versions do not say."""
+    is_promoting: bool = of(11, "bool")
+    """Whether a planned promotion is under way."""
+    write_obstacle: str = of(12, "string")
+    """From any member: why it refuses writes as a primary, or would. A standby follows all the same."""
 
 
 @changeable

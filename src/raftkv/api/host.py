@@ -342,6 +342,7 @@ class FollowingProgress:
     """How old the standby's state is."""
     error: str
     """Why nothing is followed at the moment; empty when all is well."""
+    is_promoting: bool = False
 
 
 class SnapshotSource(Protocol):

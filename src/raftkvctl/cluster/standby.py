@@ -184,7 +184,9 @@ def _status(options: Options, _: argparse.Namespace) -> int:
 def _describe(answer: m.StandbyStatusResponse) -> list[str]:
     revision = answer.header.revision if answer.header is not None else 0
     texts = {
-        "primary": "no standby: this cluster takes writes",
+        "primary": "no standby"
+        if answer.write_obstacle
+        else "no standby: this cluster takes writes",
         "copying": f"standby of {answer.other}: being filled",
         "following": f"standby of {answer.other}",
         "handing-over": f"handing over to {answer.other}",
@@ -200,6 +202,15 @@ def _describe(answer: m.StandbyStatusResponse) -> list[str]:
         lines.append(f"took over at revision: {answer.promoted_at}")
     if answer.error:
         lines.append(f"problem: {answer.error}")
+    if answer.write_obstacle:
+        effect = (
+            "writes are refused"
+            if answer.phase == "primary"
+            else "after a promotion writes would be refused"
+        )
+        lines.append(f"problem: {effect}, as {answer.write_obstacle}")
+    if answer.is_promoting and answer.phase == "following":
+        lines.append("a promotion is under way: this cluster may take over at any moment")
     return lines
 
 

@@ -58,6 +58,11 @@ LEASE_ENDING: Final = RequestError(
     Code.FAILED_PRECONDITION,
     "raftkv: the primary is still deleting the keys of an expired lease: try again in a moment",
 )
+QUOTA_FULL: Final = "the quota is full (alarm NOSPACE): raise --quota-backend-bytes, or delete and compact at the primary"
+DAMAGED: Final = (
+    "the data of a member may be damaged (alarm CORRUPT): replace that member, then end the alarm"
+)
+DISK_FULL: Final = "the disk of {} is full: free space there"
 
 
 def _header(host: Host) -> ResponseHeader:
@@ -73,6 +78,16 @@ def _propose(host: Host, call: Call, command: StandbyCommand) -> None:
         confirm_rights(host, call, partial(propose, host, call, data))
     else:
         propose(host, call, data)
+
+
+def _find_write_obstacle(host: Host) -> str:
+    alarms = host.machine.alarms
+    if alarms.is_corrupt:
+        return DAMAGED
+    if alarms.is_full:
+        return QUOTA_FULL
+    is_primary = host.standby.phase == Phase.PRIMARY  # a standby's progress tells of disks
+    return DISK_FULL.format(host.name) if is_primary and host.is_disk_full else ""
 
 
 def status(host: Host, call: Call, data: bytes) -> None:
@@ -91,9 +106,10 @@ def status(host: Host, call: Call, data: bytes) -> None:
         state.promoted_at,
         successor_id=state.source_id if state.phase == Phase.RETIRED else 0,
         hand_over=state.number if state.phase == Phase.RETIRED else 0,
+        write_obstacle=_find_write_obstacle(host),
     )
     if progress is not None:
-        answer.is_reader = True
+        answer.is_reader, answer.is_promoting = True, progress.is_promoting
         answer.source_revision, answer.error = progress.source_revision, progress.error
         answer.lag_ms = int(progress.lag_s * 1000)
     call.ok(encode(answer))

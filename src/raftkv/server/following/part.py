@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 HAND_OVER_S: Final = 30.0
 """A primary that was asked to stop for its standby waits so long."""
 UNDER_WAY: Final = RequestError(
-    Code.FAILED_PRECONDITION, "raftkv: this standby is being promoted already: see its status"
+    Code.FAILED_PRECONDITION,
+    "raftkv: this standby is being promoted already, or a dry run goes on: see its status",
 )
 NO_COPY_YET: Final = RequestError(
     Code.FAILED_PRECONDITION,
@@ -130,7 +131,7 @@ class Following:
         now_s = self._clock()
         lag_s = progress.lag_s(now_s, revision)
         problem = progress.find_problem(now_s) or (DISK_FULL if self._host.is_disk_full else "")
-        return FollowingProgress(progress.source_revision, lag_s, problem)
+        return FollowingProgress(progress.source_revision, lag_s, problem, progress.is_promoting)
 
     def switch_over(self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool) -> None:
         """See ``api.host.Host``."""

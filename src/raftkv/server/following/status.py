@@ -31,6 +31,8 @@ class Progress:
         """Why nothing new can come, although the primary answers; empty while it takes writes."""
         self.silence = ""
         """Why the primary did not answer when it was asked last."""
+        self.is_promoting = False
+        """Whether a planned promotion runs; it may outlast the command that asked for it."""
         self.is_switching = False
         """Whether this member has stopped the primary to take over from it."""
         self.end_changes: Callable[[], None] = lambda: None

@@ -40,7 +40,7 @@ CATCH_UP_S: Final = 15.0
 """Less than a primary waits before it goes on by itself."""
 COMPARISON_S: Final = 10.0
 READY_S: Final = 0.5
-"""The primary is stopped once all that it had at a time was here so much later."""
+"""The primary is stopped once a revision that it has named is here so soon after its answer."""
 LOOK_EVERY_S: Final = 0.005
 CHAINED: Final = (
     "the cluster that this one follows is itself a standby, of {}: promote that one first, or follow "
@@ -104,6 +104,7 @@ class Switch(threading.Thread):
     def run(self) -> None:
         """Try, and tell what came of it."""
         result: ApiError | float
+        self._progress.is_promoting = not self._is_rehearsal
         try:
             result = self._rehearse() if self._is_rehearsal else self._switch()
         except _ReplacedError:
@@ -118,7 +119,7 @@ class Switch(threading.Thread):
             _LOG.exception("a promotion failed")
             result = RequestError(Code.INTERNAL, f"raftkv: {type(problem).__name__}: {problem}")
         finally:
-            self._progress.is_switching = False
+            self._progress.is_switching = self._progress.is_promoting = False
             self._lookout.source.client.close()
         with contextlib.suppress(RuntimeError):  # the member stops
             self._host.loop.call_soon_threadsafe(self._done, result)
@@ -213,8 +214,7 @@ class Switch(threading.Thread):
             NotAppliedError: the standby does not keep up, or has no room.
         """
         self._await_comparison()
-        if full := self._ask_room().full:  # only now: a silent member would prolong the pause
-            raise NotAppliedError(DISKS_FULL.format(", ".join(full)))
+        self._demand_disks()
         self._demand_room()
         self._lookout.look(is_whole=True)
         if self._has_taken_over():
@@ -222,10 +222,28 @@ class Switch(threading.Thread):
         status = read_status(self._lookout.source.client)
         if status is not None and status.phase in ("copying", "following"):
             raise NotAppliedError(CHAINED.format(status.other))
+        self._draw_level()
+        self._demand_disks()  # what has arrived meanwhile may have filled them
+
+    def _demand_disks(self) -> None:
+        """Ask all voters, while the primary takes writes: a silent one would prolong the pause.
+
+        Raises:
+            NotAppliedError: names those that are full.
+        """
+        if full := self._ask_room().full:
+            raise NotAppliedError(DISKS_FULL.format(", ".join(full)))
+
+    def _draw_level(self) -> None:
+        """Wait until this standby is close behind its primary.
+
+        Raises:
+            NotAppliedError: it stays far behind.
+        """
         deadline = time.monotonic() + CATCH_UP_S
         while True:
-            began = time.monotonic()
             revision = self._lookout.source.read_header().revision
+            began = time.monotonic()  # a distant primary alone takes longer than ``READY_S``
             try:
                 self._catch_up(revision, deadline)
             except NotAppliedError:

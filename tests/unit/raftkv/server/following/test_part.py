@@ -8,6 +8,10 @@ from typing import Any, cast
 import pytest
 
 from etcdwire.messages import (
+    AlarmAction,
+    AlarmRequest,
+    AlarmResponse,
+    AlarmType,
     DeleteRangeRequest,
     LeaseLeasesRequest,
     LeaseRevokeRequest,
@@ -314,6 +318,39 @@ def test_the_command_line_says_how_far_a_standby_is() -> None:
     ]
     answer.source_revision = 0
     assert _describe(answer)[2] == "behind the primary: not known yet"
+
+
+def read_status(host: Host) -> str:
+    answer = host.must("StandbyStatus", sm.StandbyStatusRequest(), sm.StandbyStatusResponse)
+    return "\n".join(_describe(answer))
+
+
+@pytest.mark.parametrize("phase", [Phase.PRIMARY, Phase.FOLLOWING])
+@pytest.mark.parametrize("alarm", [AlarmType.NOSPACE, AlarmType.CORRUPT])
+def test_the_status_names_an_alarm(phase: Phase, alarm: AlarmType) -> None:
+    host = Host()
+    host.machine.standby.phase = phase
+    assert "problem" not in read_status(host)
+    host.must("Alarm", AlarmRequest(AlarmAction.ACTIVATE, 7, alarm), AlarmResponse)
+    assert f"alarm {alarm.name}" in read_status(host)
+    assert "takes writes" not in read_status(host)
+
+
+def test_the_status_names_the_full_disk_of_a_primary() -> None:
+    host = Host()
+    host.is_disk_full = True
+    assert f"writes are refused, as the disk of {host.name} is full" in read_status(host)
+
+
+def test_the_status_names_a_promotion_that_is_under_way() -> None:
+    host = Host()
+    host.machine.standby.phase = Phase.FOLLOWING
+    part = following(host, Clock())
+    cast(Any, host).following_progress = part.report
+    part.progress.error = "it reads the primary"
+    assert "under way" not in read_status(host)
+    part.progress.is_promoting = True
+    assert "a promotion is under way" in read_status(host)
 
 
 def test_a_standby_does_not_call_itself_up_to_date_while_its_primary_is_silent() -> None:
