@@ -5,6 +5,7 @@ applies the later entries again. Once an alarm has ended, that member alone woul
 that all had refused.
 """
 
+import re
 from contextlib import suppress
 from typing import Final
 
@@ -12,6 +13,12 @@ from kvclient.client import Client
 from kvclient.errors import RequestError
 
 TEMPORARY_ROLE: Final = "raftkv:alarm-disarm"
+_REPLAYING: Final = re.compile(r"3\.[0-4]\.")
+
+
+def replays_refused_writes(client: Client) -> bool:
+    """Whether the cluster is an etcd that needs ``save_applied_index``."""
+    return bool(_REPLAYING.match(client.status().version))
 
 
 def save_applied_index(client: Client) -> None:

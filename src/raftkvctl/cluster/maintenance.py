@@ -12,6 +12,7 @@ from etcdwire import messages as m
 from etcdwire.data_classes import frozen
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, RequestError
+from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.calls import R
 from raftkvctl import printing
 from raftkvctl.cluster.members import parse_id
@@ -100,7 +101,21 @@ def _alarm_disarm(options: Options, arguments: argparse.Namespace) -> int:
         for alarm in on.alarms:
             request = m.AlarmRequest(m.AlarmAction.DEACTIVATE, alarm.memberID, alarm.alarm)
             disarmed.alarms += _call(client, "Alarm", request, m.AlarmResponse).alarms
+        if on.alarms:
+            _keep_refused_writes_out(client)
     return _print_alarms(options, disarmed)
+
+
+def _keep_refused_writes_out(client: Client) -> None:
+    try:
+        if replays_refused_writes(client):
+            save_applied_index(client)
+    except KvClientError as error:
+        print(
+            "Warning: if this is etcd 3.4, write any key before a member restarts. Otherwise that "
+            f"member may carry out writes that the alarm had refused ({error.message})",
+            file=sys.stderr,
+        )
 
 
 def _defrag(options: Options, arguments: argparse.Namespace) -> int:

@@ -32,14 +32,13 @@ from etcdwire import messages as m
 from etcdwire.own_services.standby import STOP_MARK, is_stop_mark
 from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError
-from kvclient.methods.applied_index import save_applied_index
+from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.maintenance import Alarm
 
 ALARM: Final = m.AlarmType.CORRUPT
 KIND: Final = "CORRUPT"
 GUARD_KIND: Final = "NOSPACE"
 _NEEDS_GUARD: Final = re.compile(r"3\.[0-5]\.")
-_REPLAYS: Final = re.compile(r"3\.[0-4]\.")
 _ALARM: Final = b"/etcdserverpb.Maintenance/Alarm"
 _WAS_ON: Final = (
     "its alarm CORRUPT was on before: another standby took over or is trying to, or its data is "
@@ -90,7 +89,7 @@ def end_alarms(client: Client, ours: Collection[Alarm]) -> bool:
     with contextlib.closing(client.dial()) as connection:
         ended = list(connection.unary_many(_ALARM, requests, client.share_s, client.metadata()))
     with contextlib.suppress(KvClientError):  # the next write does the same
-        if _REPLAYS.match(client.status().version):
+        if replays_refused_writes(client):
             save_applied_index(client)
     return bool(ended)
 
