@@ -53,6 +53,7 @@ from etcd_charm.workload.certificates import (
     rewrite_key,
 )
 from etcd_charm.workload.engines.config_files import bracket
+from etcd_charm.workload.engines.etcd_certificates import find_misfit
 from etcd_charm.workload.engines.interface import (
     Addresses,
     Authorities,
@@ -129,10 +130,14 @@ class JujuFacts(ModelFacts):
 
     @property
     def client_certificates(self) -> tuple[str, ...]:
-        """Certificates to be let in, each for its own user. Without users none is."""
+        """Certificates to be let in, each for its own user. Without users none is.
+
+        An earlier charm may have recorded one that keeps the engine from starting.
+        """
         if not (self.settings.has_auth and is_on(self.access)):
             return ()
-        return tuple(sorted({grant.certificate for grant in self.grants}))
+        granted = sorted({grant.certificate for grant in self.grants})
+        return tuple(one for one in granted if not find_misfit(self.settings.engine, one))
 
     @property
     def refused(self) -> tuple[bags.Issued, ...]:
@@ -223,7 +228,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     relation, bag, own = _read_bags(charm)
     addresses = read_addresses(charm.model, own)
     chosen = _choose_options(charm, bag or {}, machine, addresses)
-    related, flaw = _read_answer(charm, _read_requests(charm), addresses.client)
+    related, flaw = _read_answer(charm, addresses.client, chosen.settings.engine)
     revoking = credentials.list_revoking(bag or {})
     issued, revoked = credentials.read_issued(charm, relation, revoking)
     ca = related.ca if related else _read_related_ca(charm)
@@ -259,7 +264,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         revoking=revoking,
         grants=bags.decode_grants(bag.get(bags.CLIENTS, "") if bag else ""),
         clients_gone=bags.decode_names(bag.get(bags.CLIENTS_GONE, "") if bag else ""),
-        client_requests=read_requests(charm.model) if charm.unit.is_leader() else (),
+        client_requests=read_requests(charm.model, chosen.settings.engine),
         client_trust=frozenset(own.get(bags.CLIENT_TRUST, "").split()),
         turn=bags.decode_turn(bag) if bag else None,
         turn_done=_read_number(own, bags.TURN_DONE),
@@ -443,10 +448,11 @@ def _list_consumers(charm: ops.CharmBase, bag: Mapping[str, str]) -> tuple[str, 
 
 
 def _read_answer(
-    charm: ops.CharmBase, requests: tuple[str, ...], address: str
+    charm: ops.CharmBase, address: str, engine: str
 ) -> tuple[tls.ServerMaterial | None, str]:
     """Return the related authority's answer to this unit, or why there is none to be used."""
     relation = charm.model.get_relation(CERTIFICATES)
+    requests = _read_requests(charm)
     answer, refusal = None, ""
     if relation is not None and requests:
         bag = relation.data[relation.app]
@@ -460,6 +466,7 @@ def _read_answer(
     answer = replace(answer, certificate=chain, key=rewrite_key(answer.key), ca=ca)
     flaw = find_flaw(answer.certificate, answer.ca, address)
     flaw = flaw or openssl.find_refusal(answer.certificate, answer.ca)
+    flaw = flaw or find_misfit(engine, answer.certificate, serves=True)
     if flaw:
         return None, flaw
     if answer.key and not is_pair(answer.certificate, answer.key):

@@ -35,7 +35,7 @@ are days off. A leaf is still valid for less than the 398 days that browsers acc
 LAST_CALL = dt.timedelta(minutes=15)
 """A server gives its certificate up this long before the end: a hook may wait for others."""
 _NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
-_UNREADABLE = (
+UNREADABLE = (
     ValueError,
     UnsupportedAlgorithm,
     x509.DuplicateExtension,
@@ -43,7 +43,7 @@ _UNREADABLE = (
     x509.UnsupportedGeneralNameType,
 )
 """What the library raises for a certificate or a key that others have made."""
-_TLS_CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+TLS_CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----)([^-]+)(-----END [A-Z ]+-----)")
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:@/-]{0,63}")
 
@@ -353,7 +353,7 @@ def is_pair(certificate: str, key: str) -> bool:
             leaf.public_key()
             == serialization.load_pem_private_key(key.encode(), None).public_key()
         )
-    except (TypeError, *_UNREADABLE):
+    except (TypeError, *UNREADABLE):
         return False
 
 
@@ -363,7 +363,7 @@ def is_locked(key: str) -> bool:
         serialization.load_pem_private_key(key.encode(), None)
     except TypeError:
         return True
-    except _UNREADABLE:
+    except UNREADABLE:
         return False
     return False
 
@@ -375,7 +375,7 @@ def keep_certificates(text: str) -> str:
     """
     kept = []
     for block in split_pem(text):
-        with suppress(*_UNREADABLE):
+        with suppress(*UNREADABLE):
             kept.append(_encode(x509.load_pem_x509_certificate(block.encode())))
     return "".join(filter(openssl.is_readable, kept))
 
@@ -406,7 +406,7 @@ def read_client(text: str, now: dt.datetime) -> tuple[str, str]:
         signers = [_may_sign(entry) for entry in chain]
         names = [entry.subject.get_attributes_for_oid(NameOID.COMMON_NAME) for entry in chain]
         read_signer(text)  # names are parsed when they are first asked for
-    except _UNREADABLE as error:
+    except UNREADABLE as error:
         raise UnfitCertificate(f"it cannot be read ({error})") from None
     if signers[0]:
         raise UnfitCertificate("it may sign others: take one for a client, not an authority's")
@@ -483,9 +483,9 @@ def find_flaw(certificate: str, authority: str, address: str) -> str:
         roots = x509.load_pem_x509_certificates(authority.encode())
         names = _list_names(leaf)  # these parts are parsed when they are first asked for
         key, _ = leaf.public_key(), [entry.issuer for entry in (leaf, *between)]
-    except _UNREADABLE as error:
+    except UNREADABLE as error:
         return f"it cannot be read: {error}"
-    has_curve = isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _TLS_CURVES)
+    has_curve = isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, TLS_CURVES)
     if not has_curve and not isinstance(key, rsa.RSAPublicKey | ed25519.Ed25519PublicKey):
         return "clients need a key of RSA, P-256, P-384, P-521 or Ed25519"
     if _encode_names([address])[0] not in names:  # an address as a host name is none
@@ -528,7 +528,7 @@ def find_lapse(certificate: str, authority: str, now: dt.datetime) -> str:
 def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (TypeError, InvalidSignature, *_UNREADABLE):
+    except (TypeError, InvalidSignature, *UNREADABLE):
         return False
     return True
 

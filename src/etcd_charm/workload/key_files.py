@@ -41,6 +41,7 @@ from etcd_charm.workload.certificates import (
     read_end,
     read_request_mark,
 )
+from etcd_charm.workload.engines.etcd_certificates import find_misfit
 from etcd_charm.workload.engines.interface import Followed, Wanted
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
@@ -216,6 +217,8 @@ class KeyFiles:
             return False
         related = self.read_related_authority()
         if related and find_flaw(present.certificate, related, wanted.addresses.client):
+            return False
+        if related and find_misfit(wanted.settings.engine, present.certificate, serves=True):
             return False
         authority = related or wanted.authorities.server.certificate
         return not find_lapse(present.certificate, authority, now)

@@ -32,14 +32,17 @@ from etcd_charm.workload.certificates import (
     read_client,
     read_signer,
 )
+from etcd_charm.workload.engines.etcd_certificates import find_misfit
 
 ENDPOINT: Final = "etcd-client"
 SEAL: Final = "encryption-key"
 _SECRET: Final = re.compile(r"secret:(//[0-9a-f-]{36}/)?[0-9a-z]{20}")
 
 
-def read_requests(model: ops.Model) -> tuple[ClientRequest, ...]:
+def read_requests(model: ops.Model, engine: str) -> tuple[ClientRequest, ...]:
     """Return all requests with what their secrets hold, or what is wrong with them."""
+    if not model.unit.is_leader():
+        return ()
     requests: list[ClientRequest] = []
     for relation in list_relations(model, ENDPOINT):
         name = relation.app.name
@@ -50,11 +53,13 @@ def read_requests(model: ops.Model) -> tuple[ClientRequest, ...]:
             flaw = Refusal(NOT_UNDERSTOOD, f"its databag is not understood: {problem}", remedy)
             requests.append(ClientRequest(relation.id, name, Asked("", "", ""), flaw=flaw))
             continue
-        requests += [_read_request(model, relation, request) for request in asked]
+        requests += [_read_request(model, relation, request, engine) for request in asked]
     return tuple(requests)
 
 
-def _read_request(model: ops.Model, relation: ops.Relation, asked: Asked) -> ClientRequest:
+def _read_request(
+    model: ops.Model, relation: ops.Relation, asked: Asked, engine: str
+) -> ClientRequest:
     application = relation.app.name
 
     def refuse(code: int, problem: str, remedy: str) -> ClientRequest:
@@ -76,6 +81,7 @@ def _read_request(model: ops.Model, relation: ops.Relation, asked: Asked) -> Cli
             uri = relation.data[model.app].get(KEY, "")
             text = open_seal(asked.sealed, _read_secret(model, uri, SEAL))
         user, certificate = read_client(text, now())
+        misfit = find_misfit(engine, certificate)
     except ops.ModelError:
         return refuse(
             UNREADABLE,
@@ -83,8 +89,10 @@ def _read_request(model: ops.Model, relation: ops.Relation, asked: Asked) -> Cli
             "the application has to grant it to the relation",
         )
     except UnfitCertificate as problem:
+        misfit = str(problem)
+    if misfit:
         remedy = "the application has to send another one"
-        return refuse(UNFIT, f"its client certificate is not let in: {problem}", remedy)
+        return refuse(UNFIT, f"its client certificate is not let in: {misfit}", remedy)
     signer = read_signer(certificate)
     return ClientRequest(relation.id, application, asked, user, certificate, signer)
 

@@ -1,0 +1,97 @@
+"""Certificates with which etcd does not start never reach its files."""
+
+import subprocess
+from dataclasses import replace
+
+import pytest
+from ops import testing
+
+from etcd_charm.cluster.facts import ClientGrant
+from etcd_charm.reconcile.relations import bags
+from etcd_charm.workload.certificates import KeyPair
+from etcd_charm.workload.engines.etcd_certificates import find_misfit
+from tests.unit.etcd_charm.test_client_relations import Requirer, relate
+from tests.unit.etcd_charm.test_reconcile_hooks import change
+
+CURVE = "-newkey ec -pkeyopt ec_paramgen_curve:"
+USUAL = f"{CURVE}P-256"
+BAD_URI = "URI:10.0.0.1:2379"
+
+
+def make_pair(options: str = USUAL, name: str = "DNS:app") -> KeyPair:
+    words = f"openssl req -x509 -nodes -keyout - -subj /CN=app {options}".split()
+    words += ["-addext", "basicConstraints=CA:FALSE"]
+    words += ["-addext", f"subjectAltName=IP:192.0.2.0,{name}"]
+    text = subprocess.run(words, check=True, capture_output=True, text=True).stdout
+    key, begin, rest = text.partition("-----BEGIN CERTIFICATE")
+    return KeyPair(begin + rest, key)
+
+
+@pytest.mark.filterwarnings("ignore:Parsed a serial number")
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        (f"{CURVE}secp256k1", "the curve secp256k1"),
+        (f"{CURVE}brainpoolP256r1", "the curve brainpool"),
+        (f"{USUAL} -pkeyopt ec_param_enc:explicit", "explicit parameters"),
+        (f"{USUAL} -set_serial -5", "negative serial"),
+        (f"{USUAL} -addext subjectKeyIdentifier=critical,hash", "critical"),
+        (f"{USUAL} -addext certificatePolicies=1.2.3,1.2.3", "twice"),
+    ],
+)
+def test_what_etcd_cannot_read_is_named(options, said):
+    both = make_pair().certificate + make_pair(options).certificate
+    assert said in find_misfit("etcd", both)
+    assert not find_misfit("etcd", both, serves=True)
+    assert not find_misfit("raftkv", both)
+
+
+@pytest.mark.parametrize(
+    "name", ["DNS:bücher.example", BAD_URI, "URI:http://a./x", "URI:http://a b", "URI:a://b/%z"]
+)
+def test_names_that_etcd_cannot_read_are_refused(name):
+    assert "the name" in find_misfit("etcd", make_pair(name=name).certificate)
+
+
+@pytest.mark.parametrize(
+    "name", ["DNS:app/0", "URI:spiffe://a.b/c", "URI:urn:a:b", "URI:http://u@[::1]:1/%20", "URI:a"]
+)
+def test_other_names_are_taken(name):
+    assert not find_misfit("etcd", make_pair(name=name).certificate)
+
+
+def test_etcd_serves_with_no_key_of_rsa_pss():
+    assert "RSA-PSS" in find_misfit("etcd", make_pair("-newkey rsa-pss").certificate, serves=True)
+
+
+@pytest.mark.parametrize("engine", ["etcd", "raftkv"])
+def test_an_application_with_such_a_certificate_is_refused(bench, engine):
+    b, app = bench(), Requirer(1, mtls_cert=make_pair(name=BAD_URI).certificate)
+    state = relate(b, b.found(config={"engine": engine}), app)
+    assert ("etcd does not take" in app.read_refusal(state)) is (engine == "etcd")
+    assert any(one.client_certificates for one in b.engine.prepared) is (engine == "raftkv")
+
+
+def test_one_that_an_earlier_charm_has_granted_is_left_out(bench):
+    b, good, bad = bench(), make_pair().certificate, make_pair(name=BAD_URI).certificate
+    state = b.found(config={"engine": "etcd"})
+    (peers,) = state.get_relations("cluster")
+    grants = [ClientGrant(8, "", "a", "/a/", good), ClientGrant(9, "", "b", "/b/", bad)]
+    bag = {**peers.local_app_data, bags.CLIENTS: bags.encode_grants(grants)}
+    state = change(state, relations={replace(peers, local_app_data=bag)})
+    b.run(b.context.on.upgrade_charm(), state)
+    assert b.engine.prepared[-1].client_certificates == (good,)
+
+
+@pytest.mark.parametrize("engine", ["etcd", "raftkv"])
+def test_such_an_answer_of_an_authority_is_not_served(bench, engine):
+    b, pair = bench(), make_pair(name=BAD_URI)
+    state = b.found(config={"engine": engine})
+    bag = {"etcd_0.server.cert": pair.certificate, "etcd_0.server.key": pair.key}
+    relation = testing.Relation(
+        "certificates", remote_units_data={0: {"ca": pair.certificate, **bag}}
+    )
+    state = change(state, relations={*state.relations, relation})
+    state = b.run(b.context.on.relation_changed(relation), state)
+    assert (b.engine.prepared[-1].related_server is None) is (engine == "etcd")
+    assert ("etcd does not take" in state.unit_status.message) is (engine == "etcd")
