@@ -368,3 +368,15 @@ def test_a_wrong_bucket_hides_no_snapshot_of_the_unit(bench):
     with pytest.raises(testing.ActionFailed, match=r"the list is incomplete: .*ftp://x"):
         act(b, state, "list-snapshots")
     assert b.context.action_results["count"] == "1"
+
+
+@pytest.mark.parametrize("is_related", [True, False])
+def test_archiving_can_be_ended_beside_a_key_that_cannot_be_used(bench, is_related):
+    b, state = related(bench)
+    state = with_key(state, {"key": "tiny"})
+    if is_related:
+        state = change(state, config={**state.config, "archive-age": 0})
+    else:
+        state = change(state, relations=set(state.get_relations("cluster")))
+    b.run(b.context.on.config_changed(), state)
+    assert b.engine.archiving is None

@@ -174,11 +174,11 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
         workload.end_archiver(unit, brings_rest=True)
         return
     try:
-        bucket = read_bucket(charm.model)
-        key = read_snapshot_key(charm)
+        bucket = read_bucket(charm.model) if facts.settings.archive_age_s else None
+        key = read_snapshot_key(charm) if bucket else ""
     except NeedsOperator:
         return  # said elsewhere; what was archived until now goes on
-    if bucket is None or not facts.settings.archive_age_s:
+    if bucket is None:
         workload.end_archiver(unit, brings_rest=False)
         return
     if facts.view is None or not facts.view.voters:
