@@ -32,7 +32,7 @@ from etcd_charm.workload.engines.interface import (
     RestoreReport,
     Wanted,
 )
-from etcd_charm.workload.engines.service import Service
+from etcd_charm.workload.engines.service import Service, find_reason
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import Memory, MemoryFile, RestoreMemory
 from etcd_charm.workload.machine.paths import USER, Paths
@@ -283,8 +283,8 @@ def prove(
                 if proof is not None and not problem:
                     return proof if access is None else _complete(client_url, tls, proof, v2_tree)
                 time.sleep(PROOF_PAUSE_S)
-            lines = log.read_text(errors="replace").strip().splitlines()
-    last = problem or (lines[-1] if lines else "it said nothing")
+            said = find_reason(log.read_text(errors="replace"))
+    last = problem or said or "it said nothing"
     raise NeedsOperator(f"a member does not start on the restored data: {last}")
 
 

@@ -87,7 +87,7 @@ class Service:
             text = host.run_program(["journalctl", "--quiet", "--no-pager", *last])
         except host.ProgramFailed:
             text = ""
-        return _find_reason(text)[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
+        return find_reason(text)[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
 
     def _read_state(self) -> str:
         try:
@@ -159,7 +159,7 @@ class Service:
         return is_ready
 
 
-def _find_reason(log: str) -> str:
+def find_reason(log: str) -> str:
     """Return what the last line says. etcd logs JSON, and Go ends a panic with its stack."""
     *before, last = log.strip().splitlines() or [""]
     if _GO_FRAME.search(last):
