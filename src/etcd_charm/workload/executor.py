@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, astuple, replace
+from functools import partial
 from pathlib import Path
 
 from etcd_charm.cluster.errors import NeedsOperator, Retry
@@ -603,7 +604,7 @@ class LocalWorkload(Workload):
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def save_snapshot(self, own_url: str, target: Path) -> SnapshotFile:
+    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
         snapshots.demand_folder(target)
         snapshots.demand_outside(self._paths.data, target)
         admin = self._admin
@@ -611,7 +612,7 @@ class LocalWorkload(Workload):
         if not self._engine.keeps_v2_in_snapshot:
             tree = v2_keys.read_tree(own_url, admin.tls)
         return snapshots.pack_snapshot(
-            lambda write: admin.save_snapshot(own_url, write), target, tree, self._paths.data
+            partial(admin.save_snapshot, own_url), target, tree, self._paths.data, second
         )
 
     def prepare_restore(

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -485,3 +486,18 @@ def test_a_paused_member_does_not_start_when_its_storage_is_back(tmp_path: Path)
         assert not run_action(model, "pause", {}, agent)
         agent.machine.mount_storage()
         assert not agent.actor.is_running
+
+
+@pytest.mark.parametrize("units", [1, 5])
+def test_snapshots_at_one_moment_have_names_of_their_own(tmp_path: Path, units: int) -> None:
+    """In a bucket one would replace the other. Each unit takes several without a pause."""
+    with begin_story(3, tmp_path, WholeModel, units=units) as model:
+        began_s, seconds = model.now_s, []
+        for agent in model.agents.values():
+            model.now_s, machine = began_s, agent.machine
+            with mock.patch.object(machine, "save_snapshot", wraps=machine.save_snapshot) as save:
+                for _ in range(2):
+                    assert not run_action(model, "snapshot", {}, agent)
+                    seconds.append(save.call_args.args[2])
+                    assert began_s <= seconds[-1] <= model.now_s
+        assert len(set(seconds)) == 2 * units

@@ -261,7 +261,7 @@ class WholeMachine(FakeEngine):
     def sleep(self, seconds: float) -> None:
         self.model.pass_time(self.actor, seconds)
 
-    def save_snapshot(self, own_url: str, target: Path) -> SnapshotFile:
+    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
         snapshots.demand_folder(target)
         self._demand_room()
         cluster = self.model.reach(self.actor)

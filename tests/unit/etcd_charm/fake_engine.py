@@ -494,7 +494,7 @@ class FakeEngine:
         self.rests += 1
         self.during_rest()
 
-    def save_snapshot(self, own_url: str, target: Path) -> SnapshotFile:
+    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
         return SnapshotFile(target / "etcd-snapshot-2026-01-02-03.04.05.tar.gz", "ab" * 32, 69_000)
 
     def prepare_restore(

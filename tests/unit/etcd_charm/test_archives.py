@@ -342,8 +342,9 @@ def test_an_upload_takes_no_snapshot_s_changes_away(store, name):
 
 def test_the_name_that_a_snapshot_gets_counts_as_dated(tmp_path):
     """Otherwise no changes would ever be deleted."""
-    written = pack_snapshot(lambda write: 0, tmp_path, None, tmp_path)
+    written = pack_snapshot(lambda write: 0, tmp_path, None, tmp_path, NOON)
     assert is_dated(written.path.name)
+    assert "2026-01-02-12.00.00" in written.path.name
 
 
 def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():

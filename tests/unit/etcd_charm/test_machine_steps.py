@@ -395,7 +395,7 @@ def test_no_archive_goes_into_the_data_that_a_restore_sets_aside(machine, tmp_pa
     with pytest.raises(NeedsOperator, match="is the member's data"):
         restoring.prepare_restore(workload._machine, workload._wanted, None, options)
     with pytest.raises(NeedsOperator, match="is the member's data"):
-        workload.save_snapshot("", target)
+        workload.save_snapshot("", target, 0)
 
 
 def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(

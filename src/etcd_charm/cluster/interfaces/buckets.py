@@ -206,6 +206,16 @@ def is_version_0(bag: Mapping[str, str]) -> bool:
     return bool(bag) and not any(name in bag for name in VERSION_FIELDS)
 
 
+def choose_second(unit: str, units: Iterable[str], now_s: int) -> int:
+    """Return the next second by which only this unit names a snapshot.
+
+    Units share a folder, where a name that is given twice loses a snapshot. So they take turns with the
+    seconds, which needs neither equal clocks nor a quorum. This unit may have used the present second.
+    """
+    ranked = sorted({unit, *units})
+    return now_s + 1 + (ranked.index(unit) - now_s - 1) % len(ranked)
+
+
 def is_dated(name: str) -> bool:
     """Whether a snapshot has the name that it was given, which says how new it is."""
     return _DATED.fullmatch(name.removesuffix(ENCRYPTED)) is not None

@@ -19,7 +19,12 @@ from etcd_charm.cluster.facts import (
     RestoreState,
     SnapshotRecord,
 )
-from etcd_charm.cluster.interfaces.buckets import SCHEDULED, format_place, is_encrypted
+from etcd_charm.cluster.interfaces.buckets import (
+    SCHEDULED,
+    choose_second,
+    format_place,
+    is_encrypted,
+)
 from etcd_charm.cluster.members.restore import SWAPPED, cancel, find_seen_revision, read_state
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.steps import GiveUpRestore
@@ -116,7 +121,10 @@ class SnapshotActions:
         _demand_voter(facts)
         demand_filled(facts)
         target = read_target(event, SNAPSHOT_FOLDER)
-        written, place = self._save(facts, target)
+        now_s = time.time()
+        second = choose_second(facts.unit, facts.units_known, int(now_s))
+        self.context.workload.sleep(second - now_s)
+        written, place = self._save(facts, target, second)
         if _is_cut_off(facts):
             event.set_results({"warning": CUT_OFF})
         shown = {
@@ -138,11 +146,11 @@ class SnapshotActions:
             copy = say_copy(juju.unit, written.path)
             event.set_results({"snapshot": shown, "copy": copy})
 
-    def _save(self, facts: Facts, target: Path) -> tuple[SnapshotFile, str]:
+    def _save(self, facts: Facts, target: Path, second: int) -> tuple[SnapshotFile, str]:
         """Write a snapshot; return where in the cluster's history it is, too."""
         workload, url = self.context.workload, facts.serving_url
         first = workload.read_revision([url])
-        written = workload.save_snapshot(url, target)
+        written = workload.save_snapshot(url, target, second)
         # During a rebuild no branch is recorded for what the survivor has.
         cluster_id = facts.view.cluster_id if facts.view and facts.rebuild is None else 0
         branch = read_branch(self.context.charm)
@@ -192,7 +200,7 @@ class SnapshotActions:
         if not facts.engine.is_running:
             raise Retry(f"{juju.unit}, which leads, runs no member")
         workload = self.context.workload
-        taken, place = self._save(facts, UNVERIFIED_FOLDER)
+        taken, place = self._save(facts, UNVERIFIED_FOLDER, int(time.time()))
         workload.keep_snapshot(taken.path, UNVERIFIED_FOLDER, 1)
         self.context.reconciler.adopt_options(juju)
         proof = workload.verify_snapshot(wanted, juju.storage, taken.path)

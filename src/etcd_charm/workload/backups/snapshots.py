@@ -118,15 +118,16 @@ def pack_snapshot(
     target: Path,
     v2_tree: Mapping[str, Any] | None,
     data: Path,
+    second: int | None = None,
 ) -> SnapshotFile:
-    """Stream a snapshot into an archive named by the time; return the archive's checksum.
+    """Stream a snapshot into an archive named by a second, or the present one; return its checksum.
 
     A tree of v2 keys, which the engine's own snapshot does not hold, is added to the archive.
 
     Raises:
         NeedsOperator: it would fill the disk of ``data``, the member's directory.
     """
-    stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime())
+    stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime(second))
     path = target / f"{SNAPSHOT_PREFIX}{stamp}.tar.gz"
 
     def write(temporary: Path) -> None:

@@ -572,8 +572,8 @@ class Workload(OptionsHere, Protocol):
     def sleep(self, seconds: float) -> None:
         """Let time pass inside a hook, between two tries."""
 
-    def save_snapshot(self, own_url: str, target: Path) -> SnapshotFile:
-        """Write a snapshot of the cluster's data and return its checksum."""
+    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
+        """Write a snapshot of the cluster's data, named by a Unix time, and return its checksum."""
 
     def prepare_restore(
         self, wanted: Wanted, storage: Path | None, options: RestoreOptions
