@@ -60,3 +60,13 @@ def unpack_moments(slots: bytes) -> list[Moment]:
         found.append(Moment(second, revision, not is_whole or bool(number & 1)))
         is_whole = True
     return found
+
+
+def find_newer_end(slots: bytes, revision: int) -> int:
+    """The number of the slot behind the newest one; 0 if none is newer than a revision."""
+    end = 0
+    for at in reversed(range(0, len(slots), SLOT_BYTES)):  # so few checksums are needed
+        found = _SLOT.unpack_from(slots, at)[0] >> 1
+        if found > revision and unpack_moments(slots[at : at + SLOT_BYTES]):
+            revision, end = found, at // SLOT_BYTES + 1
+    return end

@@ -44,7 +44,7 @@ class Ring:
         os.pwrite(self._file, slot, number % self.count * self._slot_bytes)
 
     def read(self, first: int, end: int) -> bytes:
-        """Slots in order, as far as the file has them."""
+        """Slots in order. An empty one stands for those behind the file's end, as on a full disk."""
         first = max(first, end - self.count)
         begin = first % self.count
         until_end = min(end - first, self.count - begin)
@@ -54,7 +54,7 @@ class Ring:
     def _read_slots(self, begin: int, count: int) -> bytes:
         size = self._slot_bytes
         data = os.pread(self._file, count * size, begin * size)
-        return data.ljust(-(-len(data) // size) * size, b"\0")
+        return data.ljust(min(len(data) // size + 1, count) * size, b"\0")
 
     def clear(self) -> None:
         """Forget all.

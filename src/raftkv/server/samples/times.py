@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.changes.segments import Moment
-from etcdwire.changes.times import SLOT_BYTES, pack_moment, unpack_moments
+from etcdwire.changes.times import SLOT_BYTES, find_newer_end, pack_moment, unpack_moments
 from raftkv.api.host import Host
 from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import Phase
@@ -76,7 +76,9 @@ class RevisionTimes:
     def _find_end(self) -> int:
         """The slot after the newest. Up to there revisions grow; behind it is what came before."""
         first = self._read_one(0).revision
-        return bisect_left(range(SLOTS), True, key=lambda n: self._read_one(n).revision < first)
+        end = bisect_left(range(SLOTS), True, key=lambda n: self._read_one(n).revision < first)
+        # That may be a gap, which a full disk or a power cut has left.
+        return find_newer_end(self._ring.read(0, SLOTS), self._read_one(end - 1).revision) or end
 
     def _read_one(self, number: int) -> Moment:
         """A noted moment; revision 0 where there is none."""

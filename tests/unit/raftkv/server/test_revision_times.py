@@ -31,7 +31,7 @@ class Member:
         self.file = file
         self.wall_s, self.steady_s = float(NOON), 100.0
         self.leader_id = 1
-        self.is_cut_off = False
+        self.is_cut_off = self.is_disk_full = False
         self.reads: list[Any] = []
         self.machine: Any = SimpleNamespace(
             kv=SimpleNamespace(revision=revision), standby=StandbyState()
@@ -43,7 +43,7 @@ class Member:
         self.times = RevisionTimes(
             self,  # type: ignore[arg-type]  # only what it uses
             self.file,
-            lambda write: write(),
+            lambda write: None if self.is_disk_full else write(),
             lambda: self.wall_s,
             lambda: self.steady_s,
         )
@@ -197,6 +197,44 @@ def test_a_damaged_slot_makes_the_next_one_late(member: Member) -> None:
     assert member.at(50) == 51
     with pytest.raises(ArchiveError, match="m1 was away"):
         member.at(20)
+
+
+def test_times_that_a_full_disk_did_not_take_come_from_another_member(tmp_path: Path) -> None:
+    full, other = Member(tmp_path / "full"), Member(tmp_path / "other")
+    other.live(30 + RECENT, puts=1)
+    full.live(10, puts=1)
+    full.is_disk_full = True
+    full.live(20 + RECENT, puts=1)
+    assert (full.at(5), full.at(40)) == (6, 41)
+    assert not full.known.guess_revision(NOON + 20)
+    for second in range(1, 40):
+        assert find_agreed([full.known, other.known], NOON + second) == second + 1
+
+
+@pytest.mark.parametrize("is_full_again", [False, True])
+def test_a_restart_goes_on_behind_a_gap(member: Member, is_full_again: bool) -> None:
+    for seconds, is_disk_full in ((250, False), (10, True), (100, False)):
+        member.is_disk_full = is_disk_full
+        member.live(seconds, puts=1)
+    member.is_disk_full = is_full_again
+    member.start()
+    member.live(30 + RECENT, puts=1)
+    assert (member.at(5), member.at(300)) == (6, 301)
+    assert member.known.guess_revision(NOON + 370) == (0 if is_full_again else 371)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_time_is_wrong_while_a_disk_is_full_now_and_then(seed: int, member: Member) -> None:
+    chance = random.Random(seed)
+    revisions = [1]
+    for _ in range(8):
+        member.is_disk_full = chance.random() < 0.5
+        if chance.random() < 0.3:
+            member.start()
+        revisions += [member.live(1, chance.randrange(4)) for _ in range(chance.randrange(120))]
+        known = member.known
+        for second, revision in enumerate(revisions):
+            assert known.guess_revision(NOON + second) in (0, revision)
 
 
 def test_a_standby_knows_times_since_it_took_over(member: Member) -> None:
