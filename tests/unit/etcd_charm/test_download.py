@@ -5,11 +5,12 @@ import random
 from contextlib import contextmanager
 
 import pytest
+from urllib3 import HTTPResponse
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.workload.backups import encryption
-from etcd_charm.workload.backups.download import FRUITLESS_TRIES, PIECE_BYTES
+from etcd_charm.workload.backups.download import FRUITLESS_TRIES, PIECE_BYTES, Download
 from etcd_charm.workload.backups.object_store import ObjectStore
 from tests.unit.etcd_charm.test_object_store import KEY, Answers, serving
 
@@ -66,3 +67,21 @@ def test_a_download_without_its_rest_fails(sizes, options):
         pytest.raises(NeedsOperator, match="Connection broken"),
     ):
         store.get("a.tar.gz", io.BytesIO())
+
+
+@pytest.mark.parametrize("error", [ConnectionResetError, TimeoutError])
+def test_what_came_before_a_reset_or_a_silence_counts(error):
+    content = CONTENT[: 2 * FRUITLESS_TRIES]
+
+    class OneByte(io.BytesIO):
+        def readinto(self, buffer):
+            if self.tell() and len(self.getvalue()) > 1:
+                raise error
+            return super().readinto(buffer[:1])
+
+    def request(offset):
+        headers = {"ETag": "a", "Content-Range": f"bytes {offset}-"}
+        body = io.BufferedReader(OneByte(content[offset:]))
+        return HTTPResponse(body, headers, preload_content=False)
+
+    assert b"".join(Download(request).read_pieces()) == content

@@ -11,7 +11,7 @@ from urllib3.exceptions import HTTPError
 
 PIECE_BYTES: Final = 1 << 20
 FRUITLESS_TRIES: Final = 3
-"""So many answers in a row may break before their first piece."""
+"""So many answers in a row may break before their first byte."""
 
 
 class Download:
@@ -37,7 +37,8 @@ class Download:
             fruitless += 1
             try:
                 with closing(answer):
-                    for piece in answer.stream(PIECE_BYTES, decode_content=False):
+                    # `read` would lose the start of a piece to a reset or a timeout.
+                    while piece := answer.read1(PIECE_BYTES, decode_content=False):
                         offset, fruitless = offset + len(piece), 0
                         yield piece
             except HTTPError:
