@@ -6,6 +6,7 @@ import contextlib
 import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -32,6 +33,8 @@ PAUSE_S: Final = 0.5
 """Before a watch that ended is opened again."""
 REFUSALS_MAX: Final = 120
 """In a row, of those that usually pass: a token that was issued elsewhere stays old for good."""
+REASONS_MAX: Final = 16
+"""Of one outage, that are not told again: each endpoint may have its own."""
 LOOK_S: Final = 0.5
 """Between two looks at the cluster: they date changes, and show that it was restored."""
 Batch = tuple[list[Row], set[int]]
@@ -168,6 +171,8 @@ class Following:
         keep: Callable[[str, bytes], None],
         report: Callable[[str], None],
         note: Callable[[int, int], None] = lambda _, __: None,
+        *,
+        warn: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Begin nothing yet.
 
@@ -177,12 +182,15 @@ class Following:
             keep: stores a segment under a name; what it raises ends the archiving.
             report: hears of a gap, which archiving survives.
             note: gets (revision, second) now and then: all until then is kept.
+            warn: hears why the cluster cannot be read, each reason once, and when it can again.
         """
         self._client = client
         self._collector = collector
         self._keep = keep
         self._report = report
         self._note = note
+        self._warn = warn
+        self._reasons: deque[str] = deque(maxlen=REASONS_MAX)
         self._is_over = threading.Event()
         self._looked_s = 0.0
         """When the cluster was asked for its revision."""
@@ -212,7 +220,8 @@ class Following:
                     self._finish()
                     self._tally = None
                     self._report(self._collector.skip(error.compact_revision))
-                except Unavailable:
+                except Unavailable as error:
+                    self._explain(error)
                     self._pause()
                     self._renew_login()
                 except KvClientError as error:
@@ -225,6 +234,11 @@ class Following:
             raise
         finally:
             self._finish()
+
+    def _explain(self, error: Unavailable) -> None:
+        if error.message not in self._reasons:
+            self._reasons.append(error.message)
+            self._warn(f"Archiving waits for the cluster: {error}")
 
     def _pause(self) -> None:
         self._is_over.wait(PAUSE_S)
@@ -256,6 +270,9 @@ class Following:
         cluster_id, look, retirement = look_at_any(self._client)
         self._refusals = 0
         self._collector.see(cluster_id, look)
+        if self._reasons:
+            self._reasons.clear()
+            self._warn("The cluster answers again")
         self._ask_for_leases()
         if retirement is not None and self._collector.next_revision > look.revision:
             raise retirement

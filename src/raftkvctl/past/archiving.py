@@ -85,6 +85,7 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
             lambda name, data: _keep(folder, name, data, signals),
             _say,
             _Metrics(arguments.metrics_file, collector).write,
+            warn=_say,
         )
         signals = stop_on_signals(following.stop)
         _say(f"Archiving changes from revision {collector.next_revision} on in {folder}")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from itertools import combinations, pairwise
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -14,7 +16,7 @@ from etcdwire.changes.segments import decode_segment
 from etcdwire.errors import AUTH_OLD_REVISION, PERMISSION_DENIED, TOO_MANY_REQUESTS, ApiError
 from etcdwire.hot import encode_tombstone
 from etcdwire.protobuf import encode
-from kvclient import Client, RequestError
+from kvclient import Client, RequestError, Unavailable
 from kvclient.archive import ArchiveError, following
 from kvclient.archive.collector import ASKS_MAX, Collector
 from kvclient.archive.errors import DivergedError
@@ -144,3 +146,24 @@ def test_refusals_that_may_pass_end_it_only_if_they_do_not(
     assert len(server.calls) == 2 * tries * looks + 2, (
         "a refused look is followed by a question why"
     )
+
+
+def test_each_reason_of_an_outage_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(following, "PAUSE_S", 0)
+    reasons = ["", "refused", "expired", "refused", "expired"]
+
+    def read(_: m.RangeRequest) -> m.RangeResponse:
+        reason = reasons.pop(0) if reasons else ""
+        if not reasons:
+            archiver.stop()
+        if reason:
+            raise Unavailable(reason)
+        return m.RangeResponse(m.ResponseHeader(revision=7))
+
+    client: Any = SimpleNamespace(range=read, log_in_again=lambda: None)
+    told: list[str] = []
+    archiver = Following(client, Collector(8), lambda *_: None, pytest.fail, warn=told.append)
+    archiver.run()
+    assert told == [f"Archiving waits for the cluster: {one}" for one in ("refused", "expired")]
+    archiver.run()  # one more look
+    assert told[2:] == ["The cluster answers again"]
