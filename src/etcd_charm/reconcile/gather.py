@@ -53,7 +53,7 @@ from etcd_charm.workload.certificates import (
     rewrite_key,
 )
 from etcd_charm.workload.engines.config_files import bracket
-from etcd_charm.workload.engines.etcd_certificates import find_misfit
+from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.interface import (
     Addresses,
     Authorities,
@@ -92,6 +92,8 @@ class JujuFacts(ModelFacts):
     """Users whose certificates another unit issued and that are revoked when it shows them."""
     grants: tuple[ClientGrant, ...]
     """What applications on `etcd-client` were granted."""
+    readable_grants: tuple[ClientGrant, ...]
+    """An earlier charm, or a unit with another etcd, may have granted what this engine cannot read."""
     clients_gone: tuple[str, ...]
     """Their users that are still to be deleted."""
     client_requests: tuple[ClientRequest, ...]
@@ -130,14 +132,25 @@ class JujuFacts(ModelFacts):
 
     @property
     def client_certificates(self) -> tuple[str, ...]:
-        """Certificates to be let in, each for its own user. Without users none is.
-
-        An earlier charm may have recorded one that keeps the engine from starting.
-        """
+        """Certificates to be let in, each for its own user. Without users none is."""
         if not (self.settings.has_auth and is_on(self.access)):
             return ()
-        granted = sorted({grant.certificate for grant in self.grants})
-        return tuple(one for one in granted if not find_misfit(self.settings.engine, one))
+        return tuple(sorted({grant.certificate for grant in self.readable_grants}))
+
+    @property
+    def grant_problem(self) -> str:
+        """Whom this member keeps out although it was granted."""
+        users = ", ".join(sorted({g.user for g in self.grants if g not in self.readable_grants}))
+        return users and f"this unit's etcd cannot read the certificate of user {users}"
+
+    @property
+    def related_certificates(self) -> tuple[tuple[str, str], ...]:
+        """What others have made and the engine reads now: whose each is, and PEM."""
+        found = [(f"user {grant.user}", grant.certificate) for grant in self.readable_grants]
+        if self.related_server is not None:
+            leaf = tls.split_pem(self.related_server.certificate)[0]
+            found.append(("the related authority", leaf))
+        return tuple(found)
 
     @property
     def refused(self) -> tuple[bags.Issued, ...]:
@@ -223,17 +236,16 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     """Read all that a decision needs from Juju. The machine has a word in the options.
 
     Raises:
-        Retry: while Juju knows no address of this unit.
+        Retry: while Juju knows no address of this unit, or etcd does not judge a certificate.
     """
     relation, bag, own = _read_bags(charm)
     addresses = read_addresses(charm.model, own)
     chosen = _choose_options(charm, bag or {}, machine, addresses)
-    related, flaw = _read_answer(charm, addresses.client, chosen.settings.engine)
+    related, ca, flaw = _read_related(charm, addresses.client, chosen.reader)
     revoking = credentials.list_revoking(bag or {})
     issued, revoked = credentials.read_issued(charm, relation, revoking)
-    ca = related.ca if related else _read_related_ca(charm)
-    units = goal_state.read_units()
-    peers, leavers = _read_peers(relation, units), _read_leavers(charm, units, goal_state)
+    grants = bags.decode_grants(bag.get(bags.CLIENTS, "") if bag else "")
+    units, peers, leavers = _read_units(charm, goal_state)
     return JujuFacts(
         unit=UnitName(charm.unit.name),
         is_leader=charm.unit.is_leader(),
@@ -262,9 +274,10 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         revoked=revoked,
         revoked_ended=credentials.list_revoked_ended(charm, relation, revoking),
         revoking=revoking,
-        grants=bags.decode_grants(bag.get(bags.CLIENTS, "") if bag else ""),
+        grants=grants,
+        readable_grants=tuple(g for g in grants if not chosen.reader.find_misfit(g.certificate)),
         clients_gone=bags.decode_names(bag.get(bags.CLIENTS_GONE, "") if bag else ""),
-        client_requests=read_requests(charm.model, chosen.settings.engine),
+        client_requests=read_requests(charm.model, chosen.reader),
         client_trust=frozenset(own.get(bags.CLIENT_TRUST, "").split()),
         turn=bags.decode_turn(bag) if bag else None,
         turn_done=_read_number(own, bags.TURN_DONE),
@@ -311,10 +324,11 @@ def _join_authorities(own: Mapping[str, str], ca: str, peers: tuple[PeerUnit, ..
 
 @frozen
 class _Options:
-    """The options in use, the cluster that one of them names, and what is wrong."""
+    """The options in use, the engine and the cluster that they name, and what is wrong."""
 
     options: Mapping[str, Option]
     settings: Settings
+    reader: Reader
     followed: Followed | None
     problems: tuple[Problem, ...]
     is_usable: bool
@@ -361,7 +375,16 @@ def _read_options(
     problems += flaws
     if not problems:
         problems = machine.find_flaws(charm.unit.name, settings, addresses)
-    return _Options(dict(options), settings, followed, problems, is_usable=not problems)
+    reader = Reader(settings.engine, machine.etcd_program)
+    return _Options(dict(options), settings, reader, followed, problems, is_usable=not problems)
+
+
+def _read_units(
+    charm: ops.CharmBase, goal_state: GoalState
+) -> tuple[Mapping[UnitName, str], tuple[PeerUnit, ...], tuple[PeerUnit, ...]]:
+    """Return the state of each unit, what peers show, and what leavers show."""
+    units, relation = goal_state.read_units(), charm.model.get_relation(PEER_RELATION)
+    return units, _read_peers(relation, units), _read_leavers(charm, units, goal_state)
 
 
 def _read_peers(
@@ -448,7 +471,7 @@ def _list_consumers(charm: ops.CharmBase, bag: Mapping[str, str]) -> tuple[str, 
 
 
 def _read_answer(
-    charm: ops.CharmBase, address: str, engine: str
+    charm: ops.CharmBase, address: str, reader: Reader
 ) -> tuple[tls.ServerMaterial | None, str]:
     """Return the related authority's answer to this unit, or why there is none to be used."""
     relation = charm.model.get_relation(CERTIFICATES)
@@ -466,7 +489,7 @@ def _read_answer(
     answer = replace(answer, certificate=chain, key=rewrite_key(answer.key), ca=ca)
     flaw = find_flaw(answer.certificate, answer.ca, address)
     flaw = flaw or openssl.find_refusal(answer.certificate, answer.ca)
-    flaw = flaw or find_misfit(engine, answer.certificate, serves=True)
+    flaw = flaw or reader.find_misfit(answer.certificate, serves=True)
     if flaw:
         return None, flaw
     if answer.key and not is_pair(answer.certificate, answer.key):
@@ -481,6 +504,10 @@ def _read_answer(
     return answer, f"it refused: {refusal}" if refusal else lapse
 
 
-def _read_related_ca(charm: ops.CharmBase) -> str:
+def _read_related(
+    charm: ops.CharmBase, address: str, reader: Reader
+) -> tuple[tls.ServerMaterial | None, str, str]:
+    """Return the related authority's answer, its own certificates, and what is wrong."""
+    answer, flaw = _read_answer(charm, address, reader)
     texts = (keep_certificates(bag.get("ca", "")) for bag in _bags_of_authority(charm))
-    return next(filter(None, texts), "")
+    return answer, answer.ca if answer else next(filter(None, texts), ""), flaw

@@ -287,7 +287,10 @@ class Reconciler:
             return self._report_problems(juju)
         self._publisher.open_ports(juju.settings)
         self._workload.occupy(juju.unit)
+        program = self._workload.etcd_program.resolve()
         flaw = self._install(juju)
+        if program != self._workload.etcd_program.resolve():
+            juju = self.read_juju()  # the new one may read more certificates
         wanted = juju.describe_wanted()
         prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
         self._watch_options(juju)
@@ -297,7 +300,7 @@ class Reconciler:
         request_bucket(self._charm)
         if prepared is not None:
             problem = self._tell_agents(juju)
-            flaw = flaw or prepared.flaw or problem
+            flaw = flaw or prepared.flaw or juju.grant_problem or problem
         self._workload.save_flaw(flaw)
         if flaw and report.level is status.Level.ACTIVE:
             if not self._is_timed:
@@ -485,7 +488,12 @@ class Reconciler:
         model, engine = self._charm.model, juju.settings.engine
         found = {name: fetch_resource(model, name) for name in ENGINE_RESOURCES[engine]}
         files = {name: path for name, path in found.items() if path is not None}
-        return Supplies(self._charm.app.name, files, has_peers=len(juju.units) > 1)
+        return Supplies(
+            self._charm.app.name,
+            files,
+            has_peers=len(juju.units) > 1,
+            certificates=juju.related_certificates,
+        )
 
 
 def make_token() -> str:

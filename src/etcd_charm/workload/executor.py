@@ -102,6 +102,7 @@ class LocalWorkload(Workload):
 
     def __init__(self, paths: Paths) -> None:
         self._paths = paths
+        self.etcd_program = paths.etcd_program
         self._memory = MemoryFile(paths.memory)
         self._data = DataDirectory(paths, self._memory)
         self._keys = KeyFiles(paths)

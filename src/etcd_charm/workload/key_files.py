@@ -41,7 +41,7 @@ from etcd_charm.workload.certificates import (
     read_end,
     read_request_mark,
 )
-from etcd_charm.workload.engines.etcd_certificates import find_misfit
+from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.interface import Followed, Wanted
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
@@ -218,7 +218,8 @@ class KeyFiles:
         related = self.read_related_authority()
         if related and find_flaw(present.certificate, related, wanted.addresses.client):
             return False
-        if related and find_misfit(wanted.settings.engine, present.certificate, serves=True):
+        reader = Reader(wanted.settings.engine, self._paths.etcd_program)
+        if related and reader.find_misfit(present.certificate, serves=True):
             return False
         authority = related or wanted.authorities.server.certificate
         return not find_lapse(present.certificate, authority, now)

@@ -26,6 +26,7 @@ from etcd_charm.workload.certificates import KeyPair, issue_leaf, make_authority
 from etcd_charm.workload.cluster_view import Marks
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import EtcdEngine, check_programs
+from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.interface import Addresses, Authorities, RestoreOptions, Wanted
 from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.key_files import KeyFiles
@@ -39,6 +40,7 @@ from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.etcd.conftest import ROOT
 from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for
+from tests.unit.etcd_charm.test_etcd_certificates import CURVE, make_pair
 
 pytestmark = pytest.mark.integration
 
@@ -354,3 +356,9 @@ def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_s
     assert (json.loads(report.v2_left.read_text()) if report.v2_left else None) == (
         None if serves_v2 else TREE
     )
+
+
+@pytest.mark.parametrize(("curve", "is_read"), [("P-224", True), ("secp256k1", False)])
+def test_the_program_says_which_unusual_certificates_it_reads(curve, is_read):
+    reader = Reader("etcd", Path(find_program("etcd")))
+    assert (not reader.find_misfit(make_pair(CURVE + curve).certificate)) is is_read

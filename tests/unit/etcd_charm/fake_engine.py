@@ -144,6 +144,7 @@ class FakeStore:
 class FakeEngine:
     def __init__(self, unit: str = "etcd/0") -> None:
         self.unit = UnitName(unit)
+        self.etcd_program = Path("/nonexistent/etcd")
         self.cluster: Cluster | None = None
         self.is_running = False
         self.data = DataState.NEW

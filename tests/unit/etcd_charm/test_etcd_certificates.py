@@ -2,20 +2,37 @@
 
 import subprocess
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import ClientGrant
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.workload.certificates import KeyPair
-from etcd_charm.workload.engines.etcd_certificates import find_misfit
+from etcd_charm.workload.engines.etcd import EtcdEngine
+from etcd_charm.workload.engines.etcd_certificates import Reader
+from etcd_charm.workload.engines.interface import Supplies
+from etcd_charm.workload.machine.paths import Paths
 from tests.unit.etcd_charm.test_client_relations import Requirer, relate
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 
 CURVE = "-newkey ec -pkeyopt ec_paramgen_curve:"
 USUAL = f"{CURVE}P-256"
 BAD_URI = "URI:10.0.0.1:2379"
+READS = "echo mkdir /proc/none >&2"
+
+
+def find_misfit(engine: str, text: str, *, serves: bool = False) -> str:
+    return Reader(engine, Path("/nonexistent")).find_misfit(text, serves=serves)
+
+
+def make_program(path: Path, command: str) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{command}\n")
+    path.chmod(0o755)
+    return path
 
 
 def make_pair(options: str = USUAL, name: str = "DNS:app") -> KeyPair:
@@ -79,13 +96,16 @@ def test_one_that_an_earlier_charm_has_granted_is_left_out(bench):
     grants = [ClientGrant(8, "", "a", "/a/", good), ClientGrant(9, "", "b", "/b/", bad)]
     bag = {**peers.local_app_data, bags.CLIENTS: bags.encode_grants(grants)}
     state = change(state, relations={replace(peers, local_app_data=bag)})
-    b.run(b.context.on.upgrade_charm(), state)
+    state = b.run(b.context.on.upgrade_charm(), state)
+    assert "cannot read the certificate of user b" in b.engine.load_flaw()
     assert b.engine.prepared[-1].client_certificates == (good,)
 
 
-@pytest.mark.parametrize("engine", ["etcd", "raftkv"])
-def test_such_an_answer_of_an_authority_is_not_served(bench, engine):
+@pytest.mark.parametrize(("engine", "command"), [("etcd", ""), ("etcd", READS), ("raftkv", "")])
+def test_an_answer_of_an_authority_is_served_if_it_is_read(bench, tmp_path, engine, command):
     b, pair = bench(), make_pair(name=BAD_URI)
+    b.engine.etcd_program = make_program(tmp_path / "program", command)
+    is_refused = engine == "etcd" and not command
     state = b.found(config={"engine": engine})
     bag = {"etcd_0.server.cert": pair.certificate, "etcd_0.server.key": pair.key}
     relation = testing.Relation(
@@ -93,5 +113,30 @@ def test_such_an_answer_of_an_authority_is_not_served(bench, engine):
     )
     state = change(state, relations={*state.relations, relation})
     state = b.run(b.context.on.relation_changed(relation), state)
-    assert (b.engine.prepared[-1].related_server is None) is (engine == "etcd")
-    assert ("etcd does not take" in state.unit_status.message) is (engine == "etcd")
+    assert (b.engine.prepared[-1].related_server is None) is is_refused
+    assert ("etcd does not take" in state.unit_status.message) is is_refused
+
+
+def test_an_application_whose_certificate_the_installed_etcd_reads_is_let_in(bench, tmp_path):
+    b, certificate = bench(), make_pair(name=BAD_URI).certificate
+    b.engine.etcd_program = make_program(tmp_path / "program", READS)
+    relate(b, b.found(config={"engine": "etcd"}), Requirer(1, mtls_cert=certificate))
+    assert b.engine.prepared[-1].client_certificates == (certificate,)
+
+
+def test_a_trial_that_is_killed_decides_nothing(tmp_path):
+    reader = Reader("etcd", make_program(tmp_path / "program", "kill -KILL $$"))
+    assert not reader.find_misfit(make_pair().certificate)
+    with pytest.raises(Retry):
+        reader.find_misfit(make_pair(name=BAD_URI).certificate)
+
+
+def test_an_etcd_that_reads_less_waits_for_another_certificate(tmp_path):
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    make_program(paths.distribution / "etcd", "echo etcd Version: 3.5.30")
+    make_program(paths.distribution / "etcdctl", "echo etcdctl version: 3.5.30")
+    used = (("user app", make_pair(name=BAD_URI).certificate),)
+    with pytest.raises(NeedsOperator, match="waits for another certificate from user app"):
+        EtcdEngine(paths).install(Supplies("etcd", {}, certificates=used))
+    assert not paths.etcd_program.exists()
+    assert EtcdEngine(paths).install(Supplies("etcd", {})) == "3.5.30"

@@ -32,14 +32,14 @@ from etcd_charm.workload.certificates import (
     read_client,
     read_signer,
 )
-from etcd_charm.workload.engines.etcd_certificates import find_misfit
+from etcd_charm.workload.engines.etcd_certificates import Reader
 
 ENDPOINT: Final = "etcd-client"
 SEAL: Final = "encryption-key"
 _SECRET: Final = re.compile(r"secret:(//[0-9a-f-]{36}/)?[0-9a-z]{20}")
 
 
-def read_requests(model: ops.Model, engine: str) -> tuple[ClientRequest, ...]:
+def read_requests(model: ops.Model, reader: Reader) -> tuple[ClientRequest, ...]:
     """Return all requests with what their secrets hold, or what is wrong with them."""
     if not model.unit.is_leader():
         return ()
@@ -53,12 +53,12 @@ def read_requests(model: ops.Model, engine: str) -> tuple[ClientRequest, ...]:
             flaw = Refusal(NOT_UNDERSTOOD, f"its databag is not understood: {problem}", remedy)
             requests.append(ClientRequest(relation.id, name, Asked("", "", ""), flaw=flaw))
             continue
-        requests += [_read_request(model, relation, request, engine) for request in asked]
+        requests += [_read_request(model, relation, request, reader) for request in asked]
     return tuple(requests)
 
 
 def _read_request(
-    model: ops.Model, relation: ops.Relation, asked: Asked, engine: str
+    model: ops.Model, relation: ops.Relation, asked: Asked, reader: Reader
 ) -> ClientRequest:
     application = relation.app.name
 
@@ -81,7 +81,7 @@ def _read_request(
             uri = relation.data[model.app].get(KEY, "")
             text = open_seal(asked.sealed, _read_secret(model, uri, SEAL))
         user, certificate = read_client(text, now())
-        misfit = find_misfit(engine, certificate)
+        misfit = reader.find_misfit(certificate)
     except ops.ModelError:
         return refuse(
             UNREADABLE,

@@ -28,6 +28,8 @@ from etcd_charm.workload.backups.damage import demand_whole, list_files
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.engines import etcd_log
+from etcd_charm.workload.engines.etcd_certificates import Reader
+from etcd_charm.workload.engines.etcd_program import list_variables
 from etcd_charm.workload.engines.install import is_complete, mark_complete
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
@@ -53,8 +55,6 @@ VERSION_TIMEOUT_S: Final = 5.0
 _MACHINES: Final = {"x86_64": 62, "aarch64": 183, "ppc64le": 21, "s390x": 22, "riscv64": 243}
 """ELF's `e_machine` by the kernel's name of the machine."""
 _BIG_ENDIAN: Final = ("s390x",)
-_UNSUPPORTED: Final = {"aarch64": "arm64", "s390x": "s390x", "riscv64": "riscv64"}
-"""Architectures that etcd 3.4 calls unsupported unless a variable names them."""
 
 
 class EtcdEngine(Engine):
@@ -81,12 +81,11 @@ class EtcdEngine(Engine):
 
     @property
     def program(self) -> Path:
-        return self._current / "bin/etcd"
+        return self._paths.etcd_program
 
     @property
     def environment(self) -> Mapping[str, str]:
-        name = _UNSUPPORTED.get(platform.machine())
-        return {"ETCD_UNSUPPORTED_ARCH": name} if name else {}
+        return list_variables()
 
     def install(self, supplies: Supplies) -> str:
         """Install the attached programs, else the packages; return the version.
@@ -108,6 +107,7 @@ class EtcdEngine(Engine):
         if cluster and self.mark.is_file() and self._current.resolve() != target.resolve():
             self._demand_step(cluster, version, supplies)
             self._demand_repair(version, supplies.application)
+        self._demand_reading(target, version, supplies)
         self._switch(target)
         (self._paths.etcd_versions / REFUSED_FILE).unlink(missing_ok=True)
         return version
@@ -165,6 +165,19 @@ class EtcdEngine(Engine):
             return
         if problem := find_missed_repair(self._ask_version("etcdserver"), version, application):
             raise NeedsOperator(problem)
+
+    def _demand_reading(self, target: Path, version: str, supplies: Supplies) -> None:
+        """Refuse an etcd that would cut off an application, or clients of the related authority.
+
+        Raises:
+            NeedsOperator: names the certificate.
+        """
+        reader = Reader(self.name, target / "bin/etcd")
+        for owner, certificate in supplies.certificates:
+            if misfit := reader.find_misfit(certificate):
+                raise NeedsOperator(
+                    f"etcd {version} waits for another certificate from {owner}: {misfit}"
+                )
 
     def _is_alone(self) -> bool:
         """Whether this member answers, and lists no other."""
@@ -427,10 +440,7 @@ def check_programs(directory: Path) -> str:
     Raises:
         NeedsOperator: one does not run, or is too old.
     """
-    environment = {
-        "ETCDCTL_API": "3",
-        "ETCD_UNSUPPORTED_ARCH": _UNSUPPORTED.get(platform.machine(), ""),
-    }
+    environment = {"ETCDCTL_API": "3", **list_variables()}
     try:
         server = host.run_program([str(directory / "etcd"), "--version"], environment=environment)
         client = host.run_program([str(directory / "etcdctl"), "version"], environment=environment)

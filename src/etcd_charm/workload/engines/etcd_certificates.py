@@ -1,11 +1,12 @@
 """Certificates that OpenSSL reads and etcd does not.
 
 One of them among the trusted ones keeps etcd from starting. The rules are those of Go's crypto/x509 in
-the newest etcd. They apply to older ones too, which would otherwise fail with an upgrade.
+the newest etcd. Older ones read more, so the program itself decides on a certificate that breaks a rule.
 """
 
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 from cryptography import x509
@@ -13,7 +14,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import PublicKeyAlgorithmOID
 
+from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.workload.certificates import TLS_CURVES, UNREADABLE
+from etcd_charm.workload.engines.etcd_program import can_read
+from etcdwire.data_classes import frozen
 
 _NEVER_CRITICAL: Final = (
     x509.SubjectKeyIdentifier,
@@ -31,24 +35,35 @@ _URI: Final = re.compile(
 )
 
 
-def find_misfit(engine: str, text: str, *, serves: bool = False) -> str:
-    """Return why an engine would not start with the certificates of a PEM text; empty if it would.
+@frozen
+class Reader:
+    """The engine that is to load certificates."""
 
-    ``serves``: it shows the first one and loads its key. The others it only passes on.
-    """
-    if engine != "etcd":
+    engine: str
+    etcd_program: Path
+
+    def find_misfit(self, text: str, *, serves: bool = False) -> str:
+        """Return why it would not start with the certificates of a PEM text; empty if it would.
+
+        ``serves``: it shows the first one and loads its key. The others it only passes on.
+        """
+        if self.engine != "etcd":
+            return ""
+        for block in split_pem(text)[: 1 if serves else None]:
+            try:
+                certificate = x509.load_pem_x509_certificate(block.encode())
+                kind = certificate.public_key_algorithm_oid
+                if serves and kind == PublicKeyAlgorithmOID.RSASSA_PSS:
+                    return "this etcd does not take a key of RSA-PSS"
+                doubt = next(_list_doubts(certificate), "")
+            except UNREADABLE as error:
+                doubt = f"it: {error}"
+            if doubt and not can_read(self.etcd_program.resolve(), block):
+                return f"this etcd does not take {doubt}"
         return ""
-    try:
-        found = x509.load_pem_x509_certificates(text.encode())[: 1 if serves else None]
-        misfits = [misfit for certificate in found for misfit in _list_misfits(certificate)]
-    except UNREADABLE as error:
-        return f"it cannot be read: {error}"
-    if serves and found[0].public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
-        misfits.append("a key of RSA-PSS")
-    return f"the engine etcd does not take {misfits[0]}" if misfits else ""
 
 
-def _list_misfits(certificate: x509.Certificate) -> Iterator[str]:
+def _list_doubts(certificate: x509.Certificate) -> Iterator[str]:
     key = certificate.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey):
         usual = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)

@@ -167,6 +167,8 @@ class Supplies:
     """Attached resources by name; a placeholder is an empty file."""
     has_peers: bool = False
     """The application has other units, whether they are members at the moment or not."""
+    certificates: tuple[tuple[str, str], ...] = ()
+    """Those of related applications that the engine has to go on reading: whose each is, and PEM."""
 
 
 @frozen
@@ -437,7 +439,10 @@ class FollowedOptions:
 
 
 class OptionsHere(Protocol):
-    """What a machine says about the charm's options."""
+    """What a machine says about the charm's options, and about certificates."""
+
+    etcd_program: Path
+    """The etcd that starts next, if that engine is installed."""
 
     def find_flaws(
         self, unit: str, settings: Settings, addresses: Addresses

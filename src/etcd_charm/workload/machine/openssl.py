@@ -16,7 +16,7 @@ _WEAK: Final = ("EE_KEY_TOO_SMALL", "CA_MD_TOO_WEAK")
 
 
 @contextmanager
-def _open_in_memory(text: str) -> Iterator[int]:
+def open_in_memory(text: str) -> Iterator[int]:
     """Give the descriptor of a file with this text. The disk may be full."""
     with os.fdopen(os.memfd_create("pem"), "w") as file:
         print(text, file=file, flush=True)
@@ -37,7 +37,7 @@ def is_readable(certificate: str) -> bool:
 def is_weak(certificate: str) -> bool:
     """Whether no server starts with a certificate in its chain, even if no client needs it."""
     try:
-        with _open_in_memory(certificate) as number:
+        with open_in_memory(certificate) as number:
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(f"/proc/self/fd/{number}")
     except OSError as error:  # it judges the certificate before it misses the key
         return isinstance(error, ssl.SSLError) and error.reason in _WEAK
@@ -51,7 +51,7 @@ def find_refusal(certificate: str, authority: str) -> str:
     An authority may be limited to some names, and sign others all the same.
     """
     try:
-        with _open_in_memory(certificate) as first, _open_in_memory(authority) as second:
+        with open_in_memory(certificate) as first, open_in_memory(authority) as second:
             numbers = (first, second)
             chain, trusted = (f"/proc/self/fd/{number}" for number in numbers)
             rest = ("-no_check_time", "-partial_chain", "-trusted", trusted, "-untrusted", chain)

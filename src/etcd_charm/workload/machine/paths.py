@@ -43,6 +43,11 @@ class Paths:
         return self.root / "opt/etcd-engine"
 
     @property
+    def etcd_program(self) -> Path:
+        """The etcd that starts next."""
+        return self.etcd_versions / "current/bin/etcd"
+
+    @property
     def distribution(self) -> Path:
         """Where a distribution's packages put their programs."""
         return self.root / "usr/bin"
