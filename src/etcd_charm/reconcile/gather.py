@@ -88,8 +88,8 @@ class JujuFacts(ModelFacts):
     revoked: tuple[bags.Issued, ...]
     revoked_ended: tuple[bags.Issued, ...]
     """Members go on refusing them: this clock may be ahead, and no hook tells when it is set."""
-    revoking: frozenset[str]
-    """Users whose certificates another unit issued and that are revoked when it shows them."""
+    revoking: Mapping[str, int]
+    """When names were revoked: what a unit issued before that is revoked once it shows it."""
     grants: tuple[ClientGrant, ...]
     """What applications on `etcd-client` were granted."""
     readable_grants: tuple[ClientGrant, ...]

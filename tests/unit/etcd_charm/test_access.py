@@ -1,6 +1,7 @@
 """Users by certificate: made before auth is on, taken back with their certificates."""
 
 import dataclasses
+import datetime as dt
 import json
 
 import pytest
@@ -20,10 +21,11 @@ from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import KeepAccess, WokenBy
 from etcd_charm.reconcile.relations import bags, credentials
+from etcd_charm.workload.certificates import AUTHORITY_DAYS
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_decisions import facts, member, view
-from tests.unit.etcd_charm.test_reconcile_hooks import change, with_peers
+from tests.unit.etcd_charm.test_reconcile_hooks import change, with_app, with_peers
 
 OWN = view(member(0))
 PLAIN = view(member(0, client_urls=("http://10.0.0.0:2379",)))
@@ -324,6 +326,34 @@ def test_a_serial_that_was_never_issued_is_a_failure_that_names_the_others(bench
     assert json.loads(app_bag(state)["revoked"])[0]["serial"] == serial
 
 
+def show_earlier(state):
+    """Let another unit show a certificate that it issued to bob an hour ago."""
+    ends = (credentials.now() + dt.timedelta(days=30, hours=-1)).isoformat(timespec="seconds")
+    issued = bags.encode_issued([bags.Issued("bob", "ab", ends, "root")])
+    return change(state, relations=with_peers(state, {1: {"issued": issued}}))
+
+
+@pytest.mark.parametrize(("late_s", "days"), [(0, 1), (0, AUTHORITY_DAYS), (600, 30)])
+def test_a_name_takes_all_earlier_certificates_and_no_later_one(bench, late_s, days):
+    b = bench(units={"etcd/0": "active", "etcd/1": "active"})
+    state = b.found(relations={testing.PeerRelation("cluster", peers_data={1: {}})})
+    state, known = issue(b, state, cn="bob")
+    state = b.run(b.context.on.action("revoke-client-certificate", params={"cn": "bob"}), state)
+    until_s = int(json.loads(app_bag(state)["revoking"])["bob"]) - late_s
+    state = with_app(state, revoking=json.dumps({"bob": str(until_s)}))
+    state, _ = issue(b, state, cn="bob", **{"validity-days": days})
+    b.run(b.context.on.update_status(), show_earlier(state))
+    assert b.engine.prepared[-1].revoked == (0xAB, int(known, 16))
+    assert list_roles(b) == {"bob": "all-keys"}
+
+
+def test_a_unit_whose_clock_is_behind_issues_nothing_that_counts_as_revoked(bench):
+    b, until_s = bench(), int(credentials.now().timestamp()) + 7200
+    state = with_app(b.found(), revoking=json.dumps({"bob": str(until_s)}))
+    with pytest.raises(testing.ActionFailed, match="being revoked"):
+        run_action(b, "generate-client-certificates", state, cn="bob")
+
+
 def test_a_certificate_that_another_unit_has_just_issued_is_revoked_by_name(bench):
     """Its databag has not arrived yet. The charm repeats the action when it does."""
     b = bench(units={"etcd/0": "active", "etcd/1": "active"})
@@ -333,11 +363,7 @@ def test_a_certificate_that_another_unit_has_just_issued_is_revoked_by_name(benc
     state = b.run(action, state)
     assert b.context.action_results["count"] == "0"
     assert "revoked as soon as it is known" in b.context.action_results["output"]
-    with pytest.raises(testing.ActionFailed, match="being revoked"):
-        run_action(b, "generate-client-certificates", state, cn="bob")
-    issued = [{"cn": "bob", "serial": "ab", "ends": "2099-01-01", "role": "all-keys"}]
-    state = change(state, relations=with_peers(state, {1: {"issued": json.dumps(issued)}}))
-    state = b.run(b.context.on.update_status(), state)
+    state = b.run(b.context.on.update_status(), show_earlier(state))
     assert json.loads(app_bag(state)["revoked"])[0]["serial"] == "ab"
     assert b.engine.prepared[-1].revoked == (0xAB,)
     state = b.run(b.context.on.update_status(), state)

@@ -33,7 +33,7 @@ from etcd_charm.reconcile.actions.context import (
 from etcd_charm.reconcile.gather import PEER_RELATION
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.credentials import REVOKING_S
-from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS, issue_leaf
+from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 ARCHIVE = "etcd_client_credentials.tar.gz"
@@ -44,6 +44,7 @@ NO_USER_YET = (
     "a standby has only the users of its primary, so members may refuse {name} until the action promote. "
     "That makes the user, with the role {role} if there is one"
 )
+BEING_REVOKED = "certificates of {name} are being revoked: try again, and compare the units' clocks if this lasts"
 NOT_RENEWED = (
     "the server's certificate stays: an authority of the legacy form signs anew only when the option "
     "certificate-extra-sans changes"
@@ -100,20 +101,17 @@ class CredentialActions:
             raise ActionRefused("no member answers: run this again when the cluster is healthy")
         demand_filled(facts)
         name, role = self._read_user(event, {grant.user for grant in juju.grants})
-        if name in juju.revoking:
-            raise ActionRefused(
-                f"certificates of {name} are being revoked: try again in {REVOKING_S} s"
-            )
         days = read_number(event, "validity-days", LEAF_DAYS, 1, AUTHORITY_DAYS)
+        leaf = credentials.issue_for_user(wanted.authorities.client, name, days)
+        issued = credentials.describe_issued(leaf.certificate)
+        if credentials.precedes_revocation(issued, juju.revoking):
+            raise ActionRefused(BEING_REVOKED.format(name=name))
         # Else the user is made once auth is on. A role of the operator's has to be there before.
         is_checked = role not in (ALL_KEYS, ROOT) and facts.view.standby is None
         if is_on(facts.access) or is_checked or name in self._list_users(facts):
             self.context.workload.maintenance.set_role(list_urls(demand_view(facts)), name, role)
         elif facts.view.standby is not None and juju.settings.has_auth:
             event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
-        leaf = issue_leaf(
-            wanted.authorities.client, name, (), credentials.now(), serves=False, days=days
-        )
         self._remember(leaf.certificate, role)
         urls = list_client_urls(facts.view)
         readme = README.format(
@@ -132,7 +130,7 @@ class CredentialActions:
             {
                 "path": str(path),
                 "cn": name,
-                "serial": credentials.describe_issued(leaf.certificate).serial,
+                "serial": issued.serial,
                 "copy": say_copy(unit, path),
             }
         )
@@ -199,6 +197,8 @@ class CredentialActions:
         ended = credentials.list_ended(bag, bags.ISSUED)  # or the clock is ahead
         revoked = (*juju.revoked, *chosen, *(e for e in ended if e.cn == name and not serial))
         bag[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, revoked)
+        if not serial and len(juju.units) > 1:
+            credentials.revoke_user(bag, name)
         self.context.carry_out()
         names = ", ".join(f"{entry.cn} ({entry.serial})" for entry in chosen)
         event.set_results({"output": f"revoked: {names}", "count": str(len(chosen))})

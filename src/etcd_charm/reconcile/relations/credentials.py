@@ -41,7 +41,10 @@ NEXT_KEY = "next-private-key"
 NEXT_CHAIN = "next-chain"
 
 REVOKING_S = 120
-"""Longer than another unit's databag takes on a busy machine."""
+"""A revocation by name is recorded as its time plus this: earlier charms heed it until then."""
+LATE_S = 3600
+"""Longer than another unit's databag takes. Juju shows a stale one while other hooks are queued."""
+DAY_S = 24 * 3600
 CLIENT_SECRETS_KEPT_S = 30 * 24 * 3600
 """Longer than the machine of a related unit is switched off."""
 ENDED_KEPT = 100
@@ -325,7 +328,7 @@ def add_issued(known: Iterable[bags.Issued], new: Iterable[bags.Issued]) -> list
 
 
 def read_issued(
-    charm: ops.CharmBase, peers: ops.Relation | None, revoking: Collection[str] = ()
+    charm: ops.CharmBase, peers: ops.Relation | None, revoking: Mapping[str, int]
 ) -> tuple[tuple[bags.Issued, ...], tuple[bags.Issued, ...]]:
     """Return the client certificates that are welcome, and those that are revoked.
 
@@ -340,11 +343,29 @@ def read_issued(
     owners: list[ops.Unit | ops.Application] = [charm.app, *units]
     for owner in owners:
         shown = drop_ended(bags.decode_issued(peers.data[owner].get(bags.ISSUED, "")))
-        known = add_issued(known, (entry for entry in shown if entry.serial not in seen))
+        new = [entry for entry in shown if entry.serial not in seen]
+        late = tuple(entry for entry in new if precedes_revocation(entry, revoking))
+        known = add_issued(known, (entry for entry in new if entry not in late))
+        revoked += late
         seen.update(entry.serial for entry in shown)
-    kept = tuple(entry for entry in known if entry.cn not in revoking)
-    revoked += tuple(entry for entry in known if entry.cn in revoking)
-    return kept, drop_ended(revoked)
+    return tuple(known), drop_ended(revoked)
+
+
+def precedes_revocation(entry: bags.Issued, revoking: Mapping[str, int]) -> bool:
+    """Whether a recent certificate was issued before its name was revoked.
+
+    It is valid for whole days, so it ends at the time of day at which it was issued.
+    """
+    if entry.cn not in revoking:
+        return False
+    ends_s = dt.datetime.fromisoformat(entry.ends).timestamp()
+    return 0 < (revoking[entry.cn] - ends_s) % DAY_S < DAY_S / 2
+
+
+def issue_for_user(authority: KeyPair, name: str, days: int) -> KeyPair:
+    """Return a client certificate for whole days, even if its authority ends earlier than asked."""
+    left = max((read_end(authority.certificate) - now()).days, 1)
+    return issue_leaf(authority, name, (), now(), serves=False, days=min(days, left))
 
 
 def record_issued(charm: ops.CharmBase, peers: ops.Relation, new: Collection[bags.Issued]) -> None:
@@ -354,7 +375,7 @@ def record_issued(charm: ops.CharmBase, peers: ops.Relation, new: Collection[bag
     """
     bag = peers.data[charm.app if charm.unit.is_leader() else charm.unit]
     names = {entry.cn for entry in new}
-    earlier = (entry for entry in read_issued(charm, peers)[0] if entry.cn in names)
+    earlier = (entry for entry in read_issued(charm, peers, {})[0] if entry.cn in names)
     own = drop_ended(bags.decode_issued(bag.get(bags.ISSUED, "")))
     known = {entry.serial: entry for entry in (*own, *earlier)}
     bag[bags.ISSUED] = encode_with_ended(bag, bags.ISSUED, add_issued(known.values(), new))
@@ -375,11 +396,11 @@ def limit_revoking(bag: Mapping[str, str]) -> str:
     return json.dumps(limited, sort_keys=True)
 
 
-def list_revoking(bag: Mapping[str, str]) -> frozenset[str]:
-    """Return the users whose certificates are revoked as soon as they are known."""
+def list_revoking(bag: Mapping[str, str]) -> dict[str, int]:
+    """Return when names were revoked, as long as earlier certificates may still become known."""
     known = bags.decode_object(bag, bags.REVOKING)
-    present = now().timestamp()
-    return frozenset(name for name, until in known.items() if int(until) > present)
+    times = {name: int(until) - REVOKING_S for name, until in known.items()}
+    return {name: at_s for name, at_s in times.items() if now().timestamp() < at_s + LATE_S}
 
 
 def drop_ended(entries: tuple[bags.Issued, ...]) -> tuple[bags.Issued, ...]:
