@@ -118,6 +118,8 @@ class EtcdCharm(ops.CharmBase):
         self.framework.observe(self.on.remove, self._on_remove)
 
     def _on_change(self, event: ops.EventBase) -> None:
+        if isinstance(event, ops.RelationDepartedEvent):
+            self._reconciler.inherit(event.relation.id, event.unit.name)
         self._reconciler.run(is_wake=isinstance(event, ClusterWakeEvent))
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:

@@ -15,7 +15,7 @@ import ops
 
 from etcd_charm.cluster import status
 from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
-from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState, name_member
+from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState, UnitName, name_member
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
 from etcd_charm.cluster.members.leaving import must_take_part
@@ -33,6 +33,7 @@ from etcd_charm.cluster.steps import (
 )
 from etcd_charm.reconcile.gather import JujuFacts, gather
 from etcd_charm.reconcile.goal_state import DYING, GoalState
+from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
     catch_up,
     keep_archiver,
@@ -107,6 +108,11 @@ class Reconciler:
             return ""
         self._report = obstacle
         return obstacle.message
+
+    def inherit(self, relation_id: int, peer: str) -> None:
+        """Record what a departing peer has issued: Juju skips its last changes for a busy unit."""
+        bag = self._goal_state.read_leaver(relation_id, UnitName(peer))
+        self._publisher.recover_issued(bag.get(bags.ISSUED, ""))
 
     def _try_reconciling(self) -> status.Report | None:
         try:

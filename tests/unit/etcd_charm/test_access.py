@@ -347,6 +347,18 @@ def test_a_name_takes_all_earlier_certificates_and_no_later_one(bench, late_s, d
     assert list_roles(b) == {"bob": "all-keys"}
 
 
+@pytest.mark.parametrize("leads", [True, False])
+def test_what_a_unit_issued_just_before_it_left_is_recorded(bench, leads):
+    """The unit that goes may be the leader, or one that the leader has never seen."""
+    b = bench()
+    state = change(b.found(), leader=leads)
+    issued = bags.encode_issued([bags.Issued("bob", "ab", "2099-01-01", "root")])
+    b.goal_state.leavers["etcd/1"] = {"issued": issued}
+    (peers,) = state.get_relations("cluster")
+    state = b.run(b.context.on.relation_departed(peers, remote_unit=1, departing_unit=1), state)
+    assert (app_bag if leads else peer_bag)(state)["issued"] == issued
+
+
 def test_a_unit_whose_clock_is_behind_issues_nothing_that_counts_as_revoked(bench):
     b, until_s = bench(), int(credentials.now().timestamp()) + 7200
     state = with_app(b.found(), revoking=json.dumps({"bob": str(until_s)}))

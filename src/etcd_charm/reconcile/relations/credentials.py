@@ -309,7 +309,7 @@ def describe_issued(certificate: str, role: str = "") -> bags.Issued:
 
 
 def list_unrecorded(charm: ops.CharmBase, peers: ops.Relation, issued: str) -> list[bags.Issued]:
-    """Return those of the certificates issued on this machine that Juju has no record of."""
+    """Return those certificates of a list that neither the application nor this unit records."""
     places = ((charm.app, bags.ISSUED), (charm.app, bags.REVOKED), (charm.unit, bags.ISSUED))
     lists = (bags.decode_issued(peers.data[owner].get(key, "")) for owner, key in places)
     known = {entry.serial for entries in lists for entry in entries}

@@ -79,7 +79,7 @@ class Publisher:
             bags.write(bag, {bags.TURN: bags.encode_turn(writes.turn)})
 
     def recover_issued(self, issued: str) -> None:
-        """Record the certificates of actions that were cut short: their archives are valid."""
+        """Record certificates of actions that were cut short, or of units that go: they are valid."""
         relation = self._peer_relation
         if relation is None or not issued:
             return
