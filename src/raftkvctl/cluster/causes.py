@@ -120,8 +120,9 @@ CONNECTIONS: Final = Cause(
 )
 CLIENTS: Final = Cause(
     10,
-    "clients kept {member} busy",
-    "see raftkvctl top for the client and the keys; read large ranges in pages, less often",
+    "clients read much data from {member}",
+    "if raftkvctl top shows large ranges, read them in pages, less often; else it may have been a "
+    "snapshot, an archiver, a standby or watches",
 )
 OWN_WORK: Final = Cause(
     10,

@@ -63,7 +63,7 @@ MEMORY_WAITING: Final = 50
 BUSY: Final = 800
 BULK_BYTES_PER_S: Final = 10_000_000
 BULK_ANSWER_BYTES: Final = 256 << 10
-"""Somebody who reads so much, in answers so large, reads the same again and again."""
+"""Sent for each range. Bytes are not counted by method: they may be a snapshot's or a watch's."""
 UNEXPLAINED_US: Final = 500_000
 """Of a pause, beyond all that a member worked or waited for: more than the counters may be off."""
 NEW_WATCHERS: Final = 5000

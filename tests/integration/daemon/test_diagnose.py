@@ -432,7 +432,7 @@ CASES: dict[str, tuple[Callable, str]] = {
     "watches": (many_watches, "very many watches"),
     "restart": (restart, "m0 was restarted"),
     "other programs": (other_programs, "other programs kept the processors of m0 busy"),
-    "reader of everything": (reader_of_everything, "clients kept m0 busy"),
+    "reader of everything": (reader_of_everything, "clients read much data from m0"),
     "full disk": (full_disk, "the disk of m0 was full"),
     "clock": (clock_jump, "the clock of m0 differs from the others'"),
     "full quota": (full_quota, "the quota of the database was reached"),

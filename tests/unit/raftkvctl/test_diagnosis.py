@@ -112,9 +112,9 @@ CASES = {
     "busy machine": ({"cpu_waiting": 700, "cpu_own": 100, "lag_us": 300_000},
                      "other programs kept the processors of m1 busy"),
     "busy client": ({"cpu_own": 980, "lag_us": 90_000, "sent_bytes": 10**9,
-                     "calls": [MethodSample("Range", 500)]}, "clients kept m1 busy"),
+                     "calls": [MethodSample("Range", 500)]}, "clients read much data from m1"),
     "reader": ({"cpu_own": 300, "sent_bytes": 120_000_000, "calls": [MethodSample("Range", 60)]},
-               "clients kept m1 busy"),
+               "clients read much data from m1"),
     "no core": ({"cpu_waiting": 900, "lag_us": 800_000, "sync_mean_us": 90_000,
                  "sync_longest_us": 900_000}, "other programs kept the processors of m1 busy"),
     "clock": ({"clock_jump_ms": -86_400_000}, "the clock of m1 was set"),
@@ -651,3 +651,11 @@ def test_a_step_forward_may_be_the_end_of_a_pause() -> None:
 def test_a_disk_that_was_never_fast_has_no_usual_time() -> None:
     samples = [quiet(0, sync_mean_us=160_000, peers=[])]
     assert "usually" not in find_problems([MemberHistory("m1", 1, samples)])[0].evidence
+
+
+@pytest.mark.parametrize("method", ["Snapshot", "Changes", "Watch"])
+def test_bytes_beside_small_reads_prove_no_large_ranges_and_no_busy_member(method: str) -> None:
+    calls = [MethodSample("Range", 10), MethodSample(method, 1)]
+    (problem,) = find_problems(cluster(cpu_own=60, sent_bytes=100_000_000, calls=calls))
+    assert problem.title == "clients read much data from m1"
+    assert "a snapshot, an archiver, a standby or watches" in problem.remedy
