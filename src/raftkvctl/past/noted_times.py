@@ -27,6 +27,10 @@ SKEW_S: Final = 5
 """Clocks of members that differ by more leave open which one is right."""
 
 
+class RepeatedTimeError(ArchiveError):
+    """A member's clock came to a time, and was then set back to before it."""
+
+
 @frozen
 class MemberTimes:
     """What one member noted, in the order of revisions."""
@@ -51,7 +55,9 @@ class MemberTimes:
         asked, moments = format_time(second), self.moments
         at = next((i for i, one in enumerate(moments) if one.second >= second), len(moments))
         if any(one.second < second for one in moments[at:]):
-            raise ArchiveError(
+            # One that had jumped ahead, over this time, may have come to it only once.
+            kind = ArchiveError if moments[at].is_late else RepeatedTimeError
+            raise kind(
                 f"{asked}: the clock of {self.name} was set back, so that it was this time twice: "
                 "name a revision"
             )
@@ -198,11 +204,15 @@ def find_archived(history: History, members: NotedTimes | MemberTimes, second: i
     the later one, so that no change stays that was shown with this time.
 
     Raises:
-        ArchiveError: the archive does not know, or the clocks differ.
+        ArchiveError: the archive does not know, the clocks differ, or it was that time twice.
     """
-    asked, noted = format_time(second), 0
-    with contextlib.suppress(ArchiveError):
+    asked = format_time(second)
+    try:
         noted = members.find_revision(second)
+    except RepeatedTimeError:  # the archiver may share that clock, and notes it only with a change
+        raise
+    except ArchiveError:
+        noted = 0
     try:
         archived = history.find_revision(second, remedy="name a revision")
     except ArchiveError:

@@ -61,3 +61,21 @@ def test_a_revert_to_before_the_archive_is_not_told_to_take_a_snapshot(tmp_path:
     member = MemberTimes("m", 1, [Moment(NOON + 9, 3, is_late=True)])
     with pytest.raises(ArchiveError, match=r"before revision 1, .* not know: name a revision$"):
         find_archived(history, member, NOON)
+
+
+def test_a_time_that_the_members_had_twice_is_refused_with_an_archive_too(tmp_path: Path) -> None:
+    """The first change after the clock was set back is the one to undo."""
+    history = archive(tmp_path, {n: NOON + n for n in range(2, 60)})
+    before = [Moment(NOON + n, n, n == 1) for n in range(1, 60)]
+    after = [Moment(NOON + 20, 59, is_late=True), Moment(NOON + 30, 60)]
+    member = MemberTimes("m", 1, [*before, *after])
+    assert find_archived(history, member, NOON + 10) == 9
+    with pytest.raises(ArchiveError, match="it was this time twice"):
+        find_archived(history, member, NOON + 30)
+
+
+def test_an_archive_knows_the_times_that_a_member_jumped_over_and_back(tmp_path: Path) -> None:
+    history = archive(tmp_path, {n: NOON + n for n in range(2, 60)})
+    jumps = [Moment(NOON + at, 1, is_late=True) for at in (0, 9000, 1)]
+    member = MemberTimes("m", 1, [*jumps, *(Moment(NOON + n, n) for n in range(2, 60))])
+    assert find_archived(history, member, NOON + 30) == 29

@@ -123,6 +123,8 @@ class RevisionTimes:
         if abs(wall_s - now_s - self._offset_s) > SLACK_S:  # the clock was set
             self._note(Moment(round(now_s + self._offset_s) - 1, revision, is_late))
             self._note(Moment(second, revision, is_late=True))
+        elif second < self._last.second:  # it was set back while this member was stopped
+            self._note(Moment(second, revision, is_late=True))
         elif revision > self._last.revision:
             self._note(Moment(second, revision, is_late))
         self._sure_s, self._offset_s = self._asked_s, wall_s - now_s

@@ -161,6 +161,20 @@ def test_a_clock_that_is_set_makes_times_doubtful(member: Member, jump_s: int) -
             member.at(doubtful)
 
 
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_clock_that_is_set_back_shows_without_a_change(member: Member, is_stopped: bool) -> None:
+    member.live(100, puts=1)
+    member.wall_s -= 50
+    if is_stopped:
+        member.start()
+    member.live(20)
+    member.live(1, puts=1)  # what is to be undone
+    member.live(50)
+    assert member.at(20) == 21
+    with pytest.raises(ArchiveError, match="was set back"):
+        member.at(70)
+
+
 def test_a_small_correction_changes_nothing(member: Member) -> None:
     member.live(10, puts=1)
     member.wall_s -= 0.9
