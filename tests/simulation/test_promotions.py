@@ -4,7 +4,7 @@ The primary is raftkvd or etcd, which differ in how they stop writing. Between a
 switch clients write, standbys follow, the other standby tries the same, or the member that leads the
 switch dies, or is replaced and goes on all the same. Any of them may pause while others go on. A member
 of the primary is cut off, and answers what needs no quorum. An old etcd withholds deletions.
-The primary may be far away, and a standby's disk may fill at any time.
+The primary may be far away or behind etcd's proxy, and a standby's disk may fill at any time.
 Whatever happens: what was acknowledged is in the cluster that takes writes, there is one in the end,
 and a standby that cannot be up to date any more says so. Planted bugs must be found.
 """
@@ -243,7 +243,7 @@ class PrimaryClient(Client):
             self.check_switch(self.switching)
         world.now_s += world.round_trip_s
         world.happen(self.standby)
-        if world.is_etcd and path.startswith(SERVICE):
+        if (world.is_etcd or self.standby is world.proxied) and path.startswith(SERVICE):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
         rivalry = 0.2 if path.endswith((b"/Alarm", b"/HandOver")) else 0
         world.pause(rivalry)
@@ -369,7 +369,7 @@ class Standby:
         """What the lookout's thread does every second."""
         if self.phase in (Phase.COPYING, Phase.FOLLOWING):
             self.guard(self.lookout.look)
-            if self.progress.retirement and not self.world.is_etcd:
+            if self.progress.retirement and not (self.world.is_etcd or self.world.proxied):
                 assert self.world.primary.machine.standby.phase == Phase.RETIRED, "wrong advice"
 
     def promote(self) -> None:
@@ -431,6 +431,8 @@ class World:
             Standby(self, other, "a" if seed % 3 == 2 else "b"),
         ]
         """Started with the same flags, both have one URL as well."""
+        self.proxied = self.standbys[1] if not self.is_etcd and seed % 4 == 3 else None
+        """It reaches a raftkvd through etcd's proxy, and so takes it for an etcd."""
         self.expected: dict[bytes, bytes] = {}
         """What all acknowledged writes make."""
         self.leases: dict[int, int] = {}
@@ -548,7 +550,7 @@ class World:
         if draw < 0.3:
             self.write()
             self.grant()
-            if draw < 0.03 and not self.is_etcd:  # no alarm stops that
+            if draw < 0.03 and not (self.is_etcd or self.proxied):  # no alarm stops that
                 self.add_role()
         elif draw < 0.5:
             self.chance.choice(self.standbys).follow()
@@ -780,6 +782,69 @@ def test_a_standby_takes_over_from_a_distant_primary(
     world.is_quiet, world.is_etcd, world.round_trip_s = True, is_etcd, 2 * switch.READY_S
     world.standbys[1].promote()
     assert world.standbys[1].phase == Phase.PRIMARY
+
+
+@pytest.mark.parametrize("is_proxied_first", [False, True])
+@pytest.mark.parametrize("step", [b"/HandOver", b"/Retire"])
+def test_an_alarm_and_a_handing_over_exclude_each_other(
+    step: bytes,
+    clocks: Callable[[World], None],
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    is_proxied_first: bool,
+) -> None:
+    """One standby waits before its alarm, and the other before this step."""
+    world = World(0)
+    clocks(world)
+    direct, proxied = world.standbys = [Standby(world, 2, "a"), Standby(world, 3, "b")]
+    world.is_quiet, world.is_etcd, world.proxied = True, False, proxied
+    ask, steps = world.ask_any_member, [b"/Alarm", step]
+
+    def ask_late(path: bytes, request: Message, response: type[R]) -> R:
+        if steps and path.endswith(steps[0]) and world.task is not None:
+            del steps[0]
+            world.task.pause()
+        return ask(path, request, response)
+
+    monkeypatch.setattr(world, "ask_any_member", ask_late)
+    for standby in (proxied, direct):
+        Task(world, standby.promote).resume()
+    assert not steps
+    world.paused.pop(0 if is_proxied_first else 1).resume()
+    world.settle()
+    assert world.promotions
+
+
+def test_a_proxy_does_not_hide_that_the_primary_is_a_standby(
+    clocks: Callable[[World], None],
+) -> None:
+    world = World(0)
+    clocks(world)
+    standby = world.standbys[1]
+    world.is_quiet, world.is_etcd, world.proxied = True, False, standby
+    world.primary.machine.standby.phase = Phase.FOLLOWING
+    standby.promote()
+    assert (standby.phase, world.primary.log) == (Phase.FOLLOWING, [])
+
+
+@pytest.mark.parametrize("is_proxy", [False, True])
+def test_a_watch_that_a_proxy_has_lost_begins_anew(
+    clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, is_proxy: bool
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet = world.is_etcd = True
+    monkeypatch.setattr(lookout, "is_proxy", lambda _: is_proxy)
+    standby, ends = world.standbys[1], []
+    standby.progress.end_changes = lambda: ends.append(world.now_s)
+    for second in range(100):
+        world.now_s = second
+        standby.look()
+        if second == 55:
+            standby.follow()
+        if second in (20, 80):
+            world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
+    assert ends == ([30, 50, 90] if is_proxy else [])
 
 
 def test_a_promotion_by_force_leaves_the_primary_as_it_is(

@@ -62,7 +62,7 @@ class Expired(NamedTuple):
 class Lessor:
     """All leases of the cluster."""
 
-    __slots__ = ("changed", "is_frozen", "key_lease", "leases", "writes")
+    __slots__ = ("changed", "is_frozen", "is_held", "key_lease", "leases", "writes")
 
     def __init__(self) -> None:
         self.leases: dict[int, Lease] = {}
@@ -73,6 +73,8 @@ class Lessor:
         """Leases granted, ended or checkpointed since the leader's clock last looked."""
         self.is_frozen = False
         """Whether time stands still for all of them: their primary lets them expire."""
+        self.is_held = False
+        """Whether none expires, although time passes: a standby takes over from this revision."""
 
     @classmethod
     def load(cls, rows: Iterable[tuple[bytes, bytes]]) -> Lessor:

@@ -182,7 +182,7 @@ class Leases:
             return []
         clock.follow(lessor)
         commands: list[bytes] = []
-        expired = clock.take_expired(lessor)
+        expired = [] if lessor.is_held else clock.take_expired(lessor)
         if expired:
             commands.append(self._decide(encode_lease_expire(self._term, expired), expired))
         left = clock.take_checkpoints(lessor)

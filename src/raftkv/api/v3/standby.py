@@ -62,6 +62,11 @@ QUOTA_FULL: Final = "the quota is full (alarm NOSPACE): raise --quota-backend-by
 DAMAGED: Final = (
     "the data of a member may be damaged (alarm CORRUPT): replace that member, then end the alarm"
 )
+STOPPED: Final = (
+    "a standby has stopped this cluster to take over (alarm CORRUPT): leave the alarm on, unless that "
+    "standby was lost for good before it took writes"
+)
+STOP_LEFT: Final = "the alarm CORRUPT is left from when a standby took over from this cluster: run `alarm disarm` here"
 DISK_FULL: Final = "the disk of {} is full: free space there"
 
 
@@ -82,6 +87,8 @@ def _propose(host: Host, call: Call, command: StandbyCommand) -> None:
 
 def _find_write_obstacle(host: Host) -> str:
     alarms = host.machine.alarms
+    if alarms.is_stopped:
+        return STOP_LEFT if host.standby.phase in (Phase.COPYING, Phase.FOLLOWING) else STOPPED
     if alarms.is_corrupt:
         return DAMAGED
     if alarms.is_full:

@@ -175,6 +175,7 @@ class Machine:
         self.note_standby()
 
     def _note_guards(self) -> None:
+        self.lessor.is_held = self.alarms.is_stopped
         self.is_guarded = (
             self.auth.enabled
             or bool(self.alarms.active)

@@ -133,6 +133,14 @@ START_ANEW: Final = (
 )
 TOOK_OVER: Final = "took over from this cluster: go there"
 """A standby knows the refusal of a retired primary, of any version, by these words."""
+_PARTS: Final = {
+    Phase.COPYING: "standby of {}, being filled",
+    Phase.FOLLOWING: "standby of {}",
+    Phase.HANDING_OVER: "handing over to {}",
+    Phase.RETIRED: "retired for {}",
+}
+"""Behind etcd's proxy a standby knows the part of its primary by these words."""
+_UNNAMED: Final = "another cluster"
 _WRITES: Final = frozenset(
     {
         CommandKind.PUT,
@@ -210,13 +218,18 @@ def has_broken_off(before: StandbyState, now: StandbyState) -> bool:
 
 def describe(state: StandbyState) -> str:
     """What is special about a cluster's part; empty for one that takes writes."""
-    texts = {
-        Phase.COPYING: "standby of {}, being filled",
-        Phase.FOLLOWING: "standby of {}",
-        Phase.HANDING_OVER: "handing over to {}",
-        Phase.RETIRED: "retired for {}",
-    }
-    return texts.get(Phase(state.phase), "").format(state.other or "another cluster")
+    return _PARTS.get(Phase(state.phase), "").format(state.other or _UNNAMED)
+
+
+def read_description(errors: Iterable[str]) -> StandbyState:
+    """The part that ``describe`` has put among the errors of a member's status, in any version."""
+    for text in errors:
+        for phase in (Phase.FOLLOWING, Phase.HANDING_OVER, Phase.RETIRED):
+            opening = f"raftkv: {_PARTS[phase].format('')}"
+            if text.startswith(opening):
+                other = text.removeprefix(opening)
+                return StandbyState(phase, other="" if other == _UNNAMED else other)
+    return StandbyState()
 
 
 def refuse_command(state: StandbyState, command: bytes, v2_index: int) -> object:

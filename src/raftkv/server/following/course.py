@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import groupby
 from typing import Final
 
 from etcdwire import messages as m
@@ -214,8 +215,11 @@ class Course:
             raise NewCopyNeeded("another cluster answers at the primary's address")
         if rows and revision_of(rows[0]) <= self.revision:
             rows = self._pass_over(rows)
-        if rows and revision_of(rows[0]) != self.revision + 1:
-            raise NewCopyNeeded(f"the primary lacks revision {self.revision + 1}: it was restored")
+        for due, (revision, _) in enumerate(groupby(rows, revision_of), self.revision + 1):
+            if revision != due:
+                raise NewCopyNeeded(
+                    f"the primary lacks revision {due}: it was restored, or a proxy left that out"
+                )
         for piece in split_revisions(rows):
             note(piece)
             command = StandbyCommand(

@@ -15,6 +15,7 @@ from typing import Final
 from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError
+from kvclient.archive.phases import read_status
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import RESERVE_BYTES, says_full
@@ -48,6 +49,7 @@ from raftkv.server.following.proposals import (
     Proposals,
     ask_loop,
 )
+from raftkv.server.following.proxies import has_namespace
 from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
@@ -87,6 +89,10 @@ CIRCLE: Final = (
 NO_SUCCESSOR: Final = (
     "--follow does not name the cluster that took over, {}: what is here stays. Give it those URLs, or "
     "give this data up with `standby promote --force` and then `standby retire`"
+)
+NAMESPACE: Final = (
+    "--follow names a proxy with a namespace, whose keys do not fit the primary's snapshots: name the "
+    "primary's members"
 )
 _LOG: Final = logging.getLogger("raftkv.following")
 
@@ -189,7 +195,7 @@ class Follower(threading.Thread):
         if standing.state.phase == Phase.FOLLOWING:
             self._demand_room()
         spare_leader(source.client, self._progress.due_revision)
-        header = source.read_header()
+        header = self._read_header()
         try:
             self._go_on(standing, header)
         except NewCopyNeeded as found:
@@ -197,9 +203,21 @@ class Follower(threading.Thread):
         else:
             return
         # What was seen above may be days old.
-        standing, header = ask_loop(self._host, self._look), source.read_header()
+        standing, header = ask_loop(self._host, self._look), self._read_header()
         self._demand_source(standing, header)
         self._copy(reason, header)
+
+    def _read_header(self) -> ResponseHeader:
+        """Of the endpoint that is read next. Only a raftkvd's own changes pass a namespace whole.
+
+        Raises:
+            NotAppliedError: its changes would not fit its snapshots.
+        """
+        client, header = self._source.client, self._source.read_header()
+        if read_status(client) is None and has_namespace(client):
+            client.next_endpoint()
+            raise NotAppliedError(NAMESPACE)
+        return header
 
     def _go_on(self, standing: Standing, header: ResponseHeader) -> None:
         """Take what follows on the revision that is here; if in doubt, compare all rows meanwhile.

@@ -26,6 +26,7 @@ from raftkv.replica.state.standby import (
     StandbyCommand,
     StandbyOp,
     encode_standby,
+    read_description,
 )
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.calls import announce
@@ -42,6 +43,7 @@ from raftkv.server.following.proposals import (
     list_client_urls,
     list_names,
 )
+from raftkv.server.following.proxies import Stall, is_proxy
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
 from raftkv.server.following.source import STALE, Source
 from raftkv.server.following.status import Progress
@@ -85,6 +87,7 @@ FOREIGN: Final = (
 MISSED: Final = (
     "the primary has other keys at revision {}: its compaction may have hidden deletions"
 )
+STALLED: Final = "no changes come through the proxy: watching anew. Name the primary's members in --follow if you can"
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -107,6 +110,10 @@ class _Here:
     auth: AuthState
 
 
+def _describe_retirement(successor: str) -> str:
+    return RETIRED.format(successor) if successor else NO_SUCCESSOR
+
+
 class Lookout(threading.Thread):
     """Asks until it is stopped."""
 
@@ -123,6 +130,7 @@ class Lookout(threading.Thread):
         self._progress = progress
         self._is_over = threading.Event()
         self._due = Due()
+        self._stall = Stall()
         self._rest_at_s = 0.0
         """When to ask next for what seldom changes."""
 
@@ -168,6 +176,7 @@ class Lookout(threading.Thread):
         self._progress.note(asked_at_s, header.revision)
         if here.is_following and not is_whole:
             self._leave_lagging(here, header.revision)
+            self._leave_stalled(here, header.revision)
         if here.is_following and self._may_bring(is_whole=is_whole):
             if not (is_whole or self._is_etcd) and time.monotonic() >= self._rest_at_s:
                 announce(source.client)  # not within a switch, while nobody takes writes
@@ -187,6 +196,14 @@ class Lookout(threading.Thread):
         progress.due_revision = due = self._due.revision
         if here.revision < due and is_lagging(client, progress.endpoint, due):
             progress.end_changes()
+
+    def _leave_stalled(self, here: _Here, revision: int) -> None:
+        """Have a watch begun anew that a proxy may have lost."""
+        is_watching = self._is_etcd and not self._progress.error
+        is_due = self._stall.note(time.monotonic(), here.revision, revision if is_watching else 0)
+        if is_due and is_proxy(self.source.client):
+            _LOG.warning(STALLED)
+            self._progress.end_changes()
 
     def _may_bring(self, *, is_whole: bool) -> bool:
         """Whether the primary's users, leases and compactions belong to the keys that are here.
@@ -319,13 +336,16 @@ class Lookout(threading.Thread):
         # This cluster took over at that revision before. A third one, with the same ID, may have since.
         may_be_spent = header.revision == here.promoted_at
         if status is None:
-            self._look_at_stops(may_be_spent=may_be_spent)
+            self._look_at_stops(header, may_be_spent=may_be_spent)
             return False
         is_retired = status.phase == Phase.RETIRED.name.lower()
         urls = list_client_urls(self._host)
         is_for_us = is_successor(urls, status.other)
         if status.phase == HANDING_OVER and is_for_us and self._host.machine.standby.token:
             self._end_handing_over(urls)
+        if status.phase in ("primary", HANDING_OVER):
+            self._look_at_stops(header, may_be_spent=may_be_spent)
+            return False
         is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
         if is_ours and may_be_spent:
             self._progress.retirement = SPENT
@@ -340,7 +360,7 @@ class Lookout(threading.Thread):
             proposals.submit(encode_standby(command))
             proposals.finish()
             return True
-        retirement = RETIRED.format(status.other) if status.other else NO_SUCCESSOR
+        retirement = _describe_retirement(status.other)
         self._progress.retirement = retirement if is_retired and not is_ours else ""
         return False
 
@@ -351,14 +371,18 @@ class Lookout(threading.Thread):
             StoppedRaftkvd(self.source.client, urls, self._host.cluster_id).go_on()
             _LOG.warning(GIVEN_UP)
 
-    def _look_at_stops(self, *, may_be_spent: bool) -> None:
-        """Whether an etcd takes writes. What a failed switch of ours has left is ended.
+    def _look_at_stops(self, header: ResponseHeader, *, may_be_spent: bool) -> None:
+        """Whether alarms have stopped the primary. What a failed switch of ours has left is ended.
 
+        A raftkvd is stopped so by a standby that takes it for an etcd, as behind etcd's proxy.
         ``may_be_spent``: a stop of ours may as well be of a switch that succeeded.
         """
-        client = self.source.client
-        errors = " ".join(client.status().errors)
-        if etcd_stop.KIND not in errors and etcd_stop.GUARD_KIND not in errors:
+        client, errors = self.source.client, self.source.list_errors(header)
+        part = read_description(errors)
+        if self._is_etcd and part.phase == Phase.RETIRED:
+            self._progress.retirement = _describe_retirement(part.other)
+            return
+        if not any(etcd_stop.KIND in text or etcd_stop.GUARD_KIND in text for text in errors):
             self._progress.retirement = ""
             return
         alarms = client.alarm_list()
@@ -375,7 +399,7 @@ class Lookout(threading.Thread):
         if any(is_stop_mark(stop.member_id) for stop in others):
             self._progress.retirement = MARKED
         else:
-            self._progress.retirement = DAMAGED if others else ""
+            self._progress.retirement = DAMAGED if others and self._is_etcd else ""
 
     def _may_end_stops(self) -> bool:
         is_following = self._host.machine.standby.phase == Phase.FOLLOWING

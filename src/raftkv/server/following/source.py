@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -52,9 +53,12 @@ UNCONFIRMED: Final = (
 )
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 _LEASES: Final = b"/etcdserverpb.Lease/LeaseLeases"
+_STATUS: Final = b"/etcdserverpb.Maintenance/Status"
 _AUTH_STATUS: Final = b"/etcdserverpb.Auth/AuthStatus"
 _Answer = TypeVar("_Answer", bound=Message)
-_Local = TypeVar("_Local", bound=m.LeaseLeasesResponse | StandbyStatusResponse | None)
+_Local = TypeVar(
+    "_Local", bound=m.LeaseLeasesResponse | m.StatusResponse | StandbyStatusResponse | None
+)
 
 
 class _Call(Protocol):
@@ -189,6 +193,11 @@ class Source:
         """What the primary says of its part, no earlier than a ``read_header``; None for an etcd."""
         return self._ask_current(read, partial(read_status, self.client))
 
+    def list_errors(self, read: m.ResponseHeader) -> list[str]:
+        """Its alarms, and the part of a raftkvd, in words; no earlier than a ``read_header``."""
+        ask = partial(self.client.call, _STATUS, m.StatusRequest(), m.StatusResponse)
+        return self._ask_current(read, ask).errors
+
     def list_leases(self, read: m.ResponseHeader) -> list[int]:
         """The IDs of its leases, no earlier than a ``read_header``."""
         ask = partial(self.client.call, _LEASES, m.LeaseLeasesRequest(), m.LeaseLeasesResponse)
@@ -196,13 +205,13 @@ class Source:
 
     def has_retired(self, status: StandbyStatusResponse | None) -> bool:
         """Whether the primary stopped writing in favour of any cluster, or of none."""
-        if status is not None:
+        if status is not None and status.phase != "primary":
             return status.phase == "retired"
         return any(is_stop_mark(stop.member_id) for stop in etcd_stop.list_stops(self.client))
 
     def has_retired_for(self, status: StandbyStatusResponse | None, cluster_id: int) -> bool:
         """Whether the primary stopped writing in favour of a cluster."""
-        if status is not None:
+        if status is not None and status.phase != "primary":
             return status.successor_id == cluster_id != 0
         stops = etcd_stop.list_stops(self.client)
         return any(etcd_stop.is_mark_of_id(stop.member_id, cluster_id) for stop in stops)
@@ -219,7 +228,10 @@ class Source:
             raise Unavailable(text, error.endpoint) from None
 
     def watch(
-        self, start_revision: int, is_over: Callable[[], bool] = lambda: False
+        self,
+        start_revision: int,
+        is_over: Callable[[], bool] = lambda: False,
+        keys: tuple[bytes, bytes] = ALL_KEYS,
     ) -> Generator[tuple[int, list[Row]], None, None]:
         """(cluster, rows of whole revisions) over one connection; the first revision is known.
 
@@ -230,7 +242,7 @@ class Source:
             KvClientError: the connection broke; the next one goes to another endpoint.
         """
         client = self.client
-        cursor = RowCursor(*ALL_KEYS, start_revision, is_exact=True)
+        cursor = RowCursor(*keys, start_revision, is_exact=True)
         connection = self._dial()
         self._connection = connection
         try:
@@ -319,7 +331,9 @@ class Source:
         revision = max(known, 1)
         if not self.has_compacted(revision):
             return known
-        with contextlib.closing(self.watch(revision)) as answers:
+        # etcd's proxy merges watches of the same keys: the end of this one would end the others.
+        nearly_all = (b"\0", b"\xff" * 16 + os.urandom(8))
+        with contextlib.closing(self.watch(revision, keys=nearly_all)) as answers:
             try:
                 next(answers, None)
             except CompactedError as error:

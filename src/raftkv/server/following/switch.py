@@ -18,11 +18,18 @@ from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError
 from kvclient import RequestError as Refused
 from kvclient.archive.phases import read_status
-from raftkv.api.v3.standby import NOT_HERE
+from raftkv.api.v3.standby import NOT_HERE, STOP_LEFT
 from raftkv.bbolt.errors import DamagedDatabaseError
-from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
+from raftkv.replica.state.standby import (
+    Phase,
+    StandbyCommand,
+    StandbyOp,
+    describe,
+    encode_standby,
+    read_description,
+)
 from raftkv.server.following.etcd_stop import KIND, StoppedEtcd, is_mark_of, make_mark
-from raftkv.server.following.lookout import HANDING_OVER, Lookout
+from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
     LoopHost,
     NotAppliedError,
@@ -138,15 +145,16 @@ class Switch(threading.Thread):
     def _read_stops(self) -> list[bool]:
         """For each stop that a quorum of the primary confirms, whether it is this standby's."""
         host, source = self._host, self._lookout.source
-        status = source.read_part(source.read_header())
-        if status is None:
-            return [
-                is_mark_of(alarm.member_id, host.cluster_id, list_names(host))
-                for alarm in source.client.alarm_list()
-                if alarm.kind == KIND or is_stop_mark(alarm.member_id)
-            ]
-        is_for_us = is_successor(list_client_urls(host), status.other)
-        return [] if status.phase == "primary" else [is_for_us and status.phase == HANDING_OVER]
+        part = read_description(source.list_errors(source.read_header()))
+        stops = [
+            is_mark_of(alarm.member_id, host.cluster_id, list_names(host))
+            for alarm in source.client.alarm_list()
+            if alarm.kind == KIND or is_stop_mark(alarm.member_id)
+        ]
+        if part.phase != Phase.PRIMARY:
+            is_for_us = is_successor(list_client_urls(host), part.other)
+            stops.append(is_for_us and part.phase == Phase.HANDING_OVER)
+        return stops
 
     def _rehearse(self) -> float:
         """Everything but the commands that stop and begin; returns how long it took."""
@@ -182,6 +190,8 @@ class Switch(threading.Thread):
         try:
             if isinstance(primary, StoppedRaftkvd):
                 self._note(hand_over=primary.number)
+            else:
+                self._demand_primary()  # a standby that stops it later sees our alarm
             revision = self._fetch_rest()
             primary.retire()
         except BaseException:
@@ -220,10 +230,25 @@ class Switch(threading.Thread):
         if self._has_taken_over():
             return
         status = read_status(self._lookout.source.client)
-        if status is not None and status.phase in ("copying", "following"):
+        if status is None:
+            self._demand_primary()
+        elif status.phase in ("copying", "following"):
             raise NotAppliedError(CHAINED.format(status.other))
         self._draw_level()
         self._demand_disks()  # what has arrived meanwhile may have filled them
+
+    def _demand_primary(self) -> None:
+        """What seems an etcd may be a raftkvd behind etcd's proxy, which takes alarms in any part.
+
+        Raises:
+            NotAppliedError: it is a standby, or has stopped for another one.
+        """
+        source = self._lookout.source
+        part = read_description(source.list_errors(source.read_header()))
+        if part.phase == Phase.FOLLOWING:
+            raise NotAppliedError(CHAINED.format(part.other))
+        if part.phase != Phase.PRIMARY:
+            raise NotAppliedError(f"the primary is {describe(part)}")
 
     def _demand_disks(self) -> None:
         """Ask all voters, while the primary takes writes: a silent one would prolong the pause.
@@ -283,6 +308,8 @@ class Switch(threading.Thread):
             NotAppliedError: names it.
         """
         alarms = self._host.machine.alarms
+        if alarms.is_stopped:  # first: NOSPACE may be on as its guard
+            raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
         if alarms.is_full or self._host.is_full:
             raise NotAppliedError(FULL)
         if alarms.is_corrupt:

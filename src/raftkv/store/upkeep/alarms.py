@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from etcdwire.messages import AlarmType
+from etcdwire.own_services.standby import is_stop_mark
 
 _KEY: Final = struct.Struct(">QB")
 _KIND_MAX: Final = 255
@@ -26,7 +27,7 @@ def is_storable(kind: int) -> bool:
 class Alarms:
     """Which member has which alarm."""
 
-    __slots__ = ("active", "is_corrupt", "is_full", "writes")
+    __slots__ = ("active", "is_corrupt", "is_full", "is_stopped", "writes")
 
     def __init__(self, active: Iterable[tuple[int, int]] = ()) -> None:
         self.active: set[tuple[int, int]] = set(active)
@@ -34,6 +35,8 @@ class Alarms:
         self.writes: dict[bytes, bytes | None] = {}
         self.is_full = False
         self.is_corrupt = False
+        self.is_stopped = False
+        """Whether a standby has raised CORRUPT to take over, as from an etcd."""
         self._note()
 
     @classmethod
@@ -45,6 +48,9 @@ class Alarms:
         kinds = {kind for _, kind in self.active}
         self.is_full = AlarmType.NOSPACE in kinds
         self.is_corrupt = AlarmType.CORRUPT in kinds
+        self.is_stopped = any(
+            kind == AlarmType.CORRUPT and is_stop_mark(member) for member, kind in self.active
+        )
 
     def activate(self, member: int, kind: int) -> bool:
         """Raise an alarm; whether it was not there before.

@@ -81,6 +81,11 @@ def test_a_primary_that_lacks_revisions_was_restored() -> None:
         list(course(5, put(5)).take(SOURCE, [put(1006)]))
 
 
+def test_a_gap_is_found_among_answers_that_are_taken_together() -> None:
+    with pytest.raises(NewCopyNeeded, match="lacks revision 7"):
+        list(course(5, put(5)).take(SOURCE, [put(6), put(8)]))
+
+
 def test_a_revision_of_many_rows_is_compared_in_linear_time() -> None:
     rows = [
         (5 << 21 | place << 1 | 1, encode_tombstone(b"%d" % place, 5)) for place in range(60_000)

@@ -336,6 +336,29 @@ def test_the_status_names_an_alarm(phase: Phase, alarm: AlarmType) -> None:
     assert "takes writes" not in read_status(host)
 
 
+@pytest.mark.parametrize(
+    ("phase", "advice"), [(Phase.PRIMARY, "leave the alarm on"), (Phase.FOLLOWING, "alarm disarm")]
+)
+def test_the_alarm_of_a_promotion_is_no_damage(phase: Phase, advice: str) -> None:
+    host = Host()
+    host.machine.standby.phase = phase
+    stop = AlarmRequest(AlarmAction.ACTIVATE, sm.STOP_MARK << 48, AlarmType.CORRUPT)
+    host.must("Alarm", stop, AlarmResponse)
+    assert advice in read_status(host)
+    assert "damaged" not in read_status(host)
+
+
+def test_no_lease_expires_during_the_alarm_of_a_promotion() -> None:
+    host = Host()
+    host.machine.lessor.grant(7, 2)
+    stop = AlarmRequest(AlarmAction.ACTIVATE, sm.STOP_MARK << 48, AlarmType.CORRUPT)
+    host.must("Alarm", stop, AlarmResponse)
+    assert not any(map(host.clock.tick, range(0, 10_000, 100)))
+    stop.action = AlarmAction.DEACTIVATE
+    host.must("Alarm", stop, AlarmResponse)
+    assert host.clock.tick(10_000)
+
+
 def test_the_status_names_the_full_disk_of_a_primary() -> None:
     host = Host()
     host.is_disk_full = True

@@ -1,0 +1,38 @@
+"""What a standby asks of its primary."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from etcdwire.messages import WatchRequest
+from etcdwire.protobuf import decode
+from raftkv.server.following.source import ALL_KEYS, Source
+from raftkv.server.settings.following import FollowSettings
+
+
+class Compacted(Source):
+    """Notes the keys of each watch, and sends nothing."""
+
+    def __init__(self) -> None:
+        super().__init__(FollowSettings(("http://p",)))
+        self.watched: set[tuple[bytes, bytes]] = set()
+
+    def has_compacted(self, revision: int) -> bool:
+        return True
+
+    def _dial(self) -> Any:
+        return SimpleNamespace(open=self.note, messages=lambda *_, **__: (), close=lambda: None)
+
+    def note(self, _: bytes, body: bytes, **__: object) -> tuple[None, None]:
+        request = decode(WatchRequest, body).create_request
+        assert request is not None
+        self.watched.add((request.key, request.range_end))
+        return None, None
+
+
+def test_no_proxy_can_merge_a_search_for_compactions_with_another_watch() -> None:
+    source = Compacted()
+    for _ in range(2):
+        source.find_compacted(5)
+    assert len(source.watched - {ALL_KEYS}) == 2
