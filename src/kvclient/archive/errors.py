@@ -7,11 +7,13 @@ from typing import Final
 from etcdwire.errors import AUTH_OLD_REVISION, TOO_MANY_REQUESTS
 from kvclient.errors import KvClientError
 
-_PASSING: Final = (AUTH_OLD_REVISION.message, TOO_MANY_REQUESTS.message)
+DROPPED: Final = "context canceled"
+"""So etcd's gRPC proxy ends a watch whose reader is slow."""
+_PASSING: Final = (AUTH_OLD_REVISION.message, TOO_MANY_REQUESTS.message, DROPPED)
 
 
 def is_passing(error: KvClientError) -> bool:
-    """Whether a refusal says nothing of the request: users changed at that moment, or a member is busy."""
+    """Whether a refusal says nothing of the request: users changed at that moment, or somebody is busy."""
     return error.message in _PASSING
 
 

@@ -19,6 +19,7 @@ from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
 from kvclient.archive.phases import read_grants, read_part
+from kvclient.archive.proxies import Stall, draw_range_end, has_namespace, is_proxy
 from kvclient.archive.sparing import Due, is_lagging, spare_leader
 from kvclient.archive.tally import Tally
 from kvclient.client import Client
@@ -37,6 +38,13 @@ REASONS_MAX: Final = 16
 """Of one outage, that are not told again: each endpoint may have its own."""
 LOOK_S: Final = 0.5
 """Between two looks at the cluster: they date changes, and show that it was restored."""
+NAMESPACE: Final = (
+    "this proxy has a namespace, so its keys do not fit the cluster's snapshots: name the members in "
+    "--endpoints"
+)
+STALLED: Final = (
+    "No changes come through the proxy: watching anew. Name the members in --endpoints if you can"
+)
 Batch = tuple[list[Row], set[int]]
 """Whole revisions, and the leases that they name; none is a sign of life."""
 Answer = tuple[Batch, float, int] | Exception
@@ -161,6 +169,26 @@ class RowCursor(Cursor):
             )
 
 
+class _CheckedCursor(RowCursor):
+    """Looks for a proxy with each stream: endpoints may differ, and a proxy may start with other flags."""
+
+    is_proxied = False
+
+    def __init__(self, collector: Collector, client: Client) -> None:
+        super().__init__(collector)
+        self._client = client
+
+    def request(self) -> bytes:
+        self.is_proxied = is_proxy(self._client)
+        self._wanted.range_end = draw_range_end() if self.is_proxied else ALL_KEYS
+        return super().request()
+
+    def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
+        if self._is_new_stream and has_namespace(self._client, endpoint):
+            raise ArchiveError(NAMESPACE)
+        return super().take(body, endpoint)
+
+
 class Following:
     """Takes changes from a cluster until it is told to stop."""
 
@@ -194,7 +222,10 @@ class Following:
         self._is_over = threading.Event()
         self._looked_s = 0.0
         """When the cluster was asked for its revision."""
+        self._revision = 0
+        """What it answered."""
         self._due = Due()
+        self._stall = Stall()
         self._refusals = 0
         self._tally: Tally | None = None
 
@@ -221,6 +252,7 @@ class Following:
                     self._tally = None
                     self._report(self._collector.skip(error.compact_revision))
                 except Unavailable as error:
+                    self._stall = Stall()
                     self._explain(error)
                     self._pause()
                     self._renew_login()
@@ -268,7 +300,7 @@ class Following:
         """
         self._looked_s = time.monotonic()
         cluster_id, look, retirement = look_at_any(self._client)
-        self._refusals = 0
+        self._refusals, self._revision = 0, look.revision
         self._collector.see(cluster_id, look)
         if self._reasons:
             self._reasons.clear()
@@ -291,7 +323,7 @@ class Following:
         return PAUSE_S if due_s is None else min(due_s - time.monotonic(), PAUSE_S)
 
     def _follow(self) -> None:
-        """Take changes from one watch until it ends, or its member lags."""
+        """Take changes from one watch until it ends, its member lags, or its proxy has lost it."""
         self._look()
         spare_leader(self._client, self._due.revision)
         with contextlib.suppress(KvClientError):  # the watch hears of that
@@ -299,7 +331,7 @@ class Following:
                 self._tally = Tally(self._client, self._collector.next_revision - 1)
         answers: queue.Queue[Answer] = queue.Queue(ANSWERS_MAX)
         watch = Watch(self._client, ALL_KEYS, ALL_KEYS)
-        watch.cursor = cursor = RowCursor(self._collector)
+        watch.cursor = cursor = _CheckedCursor(self._collector, self._client)
         ended = threading.Event()
         arguments = (self._client, watch, cursor, answers, ended)
         threading.Thread(target=_read, args=arguments, daemon=True).start()
@@ -310,7 +342,15 @@ class Following:
                         self._client, cursor.endpoint, self._due.revision
                     ):
                         return
-                    watch.request_progress()
+                    if not cursor.is_proxied:  # etcd's would log an error for each request
+                        watch.request_progress()
+                    elif self._stall.note(
+                        time.monotonic(),
+                        cursor.next_revision - 1,
+                        self._revision if answers.empty() else 0,
+                    ):
+                        self._warn(STALLED)
+                        return
                     self._note_kept()  # etcd before 3.4 gives no sign of life
                 self._take(answers)
         finally:

@@ -13,14 +13,13 @@ from typing import Final
 
 from etcdwire.changes.segments import Span
 from etcdwire.data_classes import changeable
-from etcdwire.errors import Code
-from etcdwire.own_services.usage import USAGE_PATH, UsageRequest, UsageResponse
-from kvclient import Client, RequestError
+from kvclient import Client
 from kvclient.archive.chain import find_begin, find_end
 from kvclient.archive.collector import REMEDY, Collector
 from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, list_spans, read_end, write_segment
-from kvclient.archive.following import Following, look_at_any
+from kvclient.archive.following import NAMESPACE, Following, look_at_any
+from kvclient.archive.proxies import has_namespace
 from kvclient.archive.recognition import has_other_keys
 from kvclient.archive.verification import verify
 from raftkvctl import printing
@@ -207,11 +206,8 @@ def _begin(client: Client, folder: Path, revision: int) -> Collector:
     drop_partial(folder)
     end = read_end(folder)
     cluster_id, look, _ = look_at_any(client)
-    if _has_namespace(client):
-        raise UsageError(
-            "this proxy has a namespace, so its keys do not fit the cluster's snapshots: name the "
-            "members in --endpoints"
-        )
+    if has_namespace(client):
+        raise UsageError(NAMESPACE)
     if revision > look.revision + 1:
         raise UsageError(f"--rev={revision} is in the future: the last one is {look.revision}")
     if end is None:
@@ -227,15 +223,6 @@ def _begin(client: Client, folder: Path, revision: int) -> Collector:
     if has_other_keys(client, folder):
         raise DivergedError(f"the cluster has other keys than the end of the archive: {REMEDY}")
     return collector
-
-
-def _has_namespace(client: Client) -> bool:
-    """Whether our gRPC proxy takes a prefix off all keys. It says so only when it refuses a call."""
-    try:
-        client.call(USAGE_PATH, UsageRequest(prefix=b"\0"), UsageResponse)
-    except RequestError as error:
-        return error.code == Code.FAILED_PRECONDITION and "namespace" in error.message
-    return False
 
 
 def _say(text: str) -> None:

@@ -14,6 +14,7 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.errors import REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
+from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
 from kvclient.watches import CompactedError, Watch, orders_progress
 
 PAGE_KEYS: Final = 10_000
@@ -74,14 +75,24 @@ def read_changes(
 
     Raises:
         CompactedError: the first revision is compacted.
+        KvClientError: a proxy does not pass the last ones on.
     """
     if max(first, 2) > last:  # the first revision has no change
         return
-    has_progress = _has_progress(client, key)
+    is_proxied = is_proxy(client)
+    if _has_progress(client, key, is_proxied=is_proxied):
+        watch = Watch(client, key, end, first)
+        with _asking_for_progress(watch):
+            yield from _read_until(watch, key, end, last)
     # Without progress only the last revision itself shows the end, and it may be any key's.
-    watch = Watch(client, *((key, end) if has_progress else ALL_KEYS), first)
-    asking = _asking_for_progress(watch) if has_progress else contextlib.nullcontext()
-    with asking, contextlib.closing(watch.answers()) as answers:
+    elif is_proxied:
+        yield from _read_through_proxy(client, key, end, first, last)
+    else:
+        yield from _read_until(Watch(client, *ALL_KEYS, first), key, end, last)
+
+
+def _read_until(watch: Watch, key: bytes, end: bytes, last: int) -> Iterator[m.Event]:
+    with contextlib.closing(watch.answers()) as answers:
         for answer in answers:
             for event in answer.events:
                 row = event.kv or m.KeyValue()
@@ -91,14 +102,30 @@ def read_changes(
                 return
 
 
-def _has_progress(client: Client, key: bytes) -> bool:
+def _read_through_proxy(
+    client: Client, key: bytes, end: bytes, first: int, last: int
+) -> Iterator[m.Event]:
+    """By one watch after the other, as long as each brings something: a proxy may lose any."""
+    while first <= last:
+        watch = Watch(client, ALL_KEYS[0], draw_range_end(), first)
+        watch.until_s = time.monotonic() + max(STALL_S, client.timeout_s)
+        yield from _read_until(watch, key, end, last)
+        if watch.cursor.next_revision == first:
+            raise KvClientError(
+                f"revisions {first} to {last} do not come through the proxy, perhaps as they are "
+                "outside its namespace: name the members in --endpoints"
+            )
+        first = watch.cursor.next_revision
+
+
+def _has_progress(client: Client, key: bytes, *, is_proxied: bool) -> bool:
     """Whether requests for progress are answered, and in order: etcd's gRPC proxy drops them."""
     if not orders_progress(client.status().version):
         return False
     watch = Watch(client, key)
     watch.until_s = time.monotonic() + PROGRESS_S
     with _asking_for_progress(watch), contextlib.closing(watch.answers()) as answers:
-        return next(answers, None) is not None
+        return any(not (is_proxied and answer.events) for answer in answers)
 
 
 def find_compacted(client: Client, key: bytes, last: int) -> int:

@@ -1,0 +1,136 @@
+"""``archive`` and ``history`` behind etcd's gRPC proxy, which merges, loses and drops watches."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from kvclient import KvClientError
+from kvclient.archive.chain import find_end
+from kvclient.archive.folder import list_spans
+from kvclient.archive.following import NAMESPACE
+from raftkvctl.options import UsageError
+from raftkvctl.past import live_history
+from raftkvctl.past.archiving import _begin
+from raftkvctl.past.live_history import ALL_KEYS, read_changes
+from tests.integration.daemon.test_archive import start_archive
+from tests.integration.daemon.test_standby_behind_proxies import run_proxy
+from tests.kit.engines import engine
+from tests.kit.servers import Cluster, free_ports
+from tests.kit.waiting import wait_for
+
+
+class Site:
+    """A cluster, the address of its proxy, and a folder for changes."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.address = f"127.0.0.1:{free_ports(1)[0]}"
+        self.urls = [f"http://{self.address}"]
+        self.changes = cluster.directory / "changes"
+
+    def run_proxy(self, *flags: str) -> AbstractContextManager[None]:
+        cluster = self.cluster
+        flags += (f"--endpoints={cluster.endpoints[0]}",)
+        return run_proxy(cluster.engine, self.address, cluster.directory, *flags)
+
+    @contextmanager
+    def archive(self, *flags: str) -> Iterator[subprocess.Popen[str]]:
+        with start_archive(self.urls, self.changes, *flags) as archiver:
+            try:
+                yield archiver
+            finally:
+                archiver.kill()
+
+    def wait_archived(self, revision: int) -> None:
+        wait_for(lambda: find_end(list_spans(self.changes)) >= revision, 60, "it is archived")
+
+
+@pytest.fixture(params=[engine("etcd"), engine("newest")])
+def site(
+    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Site]:
+    monkeypatch.setattr(live_history, "PROGRESS_S", 0.5)
+    with Cluster(request.param, tmp_path) as cluster:
+        yield Site(cluster)
+
+
+def test_a_namespace_is_refused_whenever_it_comes(site: Site) -> None:
+    with ExitStack() as stack, site.cluster.client(site.urls) as client:
+        with site.run_proxy():
+            client.status()
+            archiver = stack.enter_context(site.archive())
+            site.wait_archived(client.put("a", "1"))
+        with site.run_proxy("--namespace=team/"):
+            client.status()
+            client.put("a", "2")
+            assert NAMESPACE in archiver.communicate(timeout=30)[1]
+            with pytest.raises(UsageError, match="has a namespace"):
+                _begin(client, site.changes, 0)
+    assert list_spans(site.changes) == [(2, 2)]
+
+
+def test_nothing_is_skipped_beside_another_watch_of_all_keys(site: Site) -> None:
+    """A member sends 1,000 revisions at a time, and the proxy merges watches after the first."""
+    with site.run_proxy(), site.cluster.client(site.urls) as client:
+        revisions = [client.put(b"\xff\xff", "") for _ in range(1100)]
+        with closing(client.watch(*ALL_KEYS)) as other:
+            next(other)
+            with site.archive("--rev=2"):
+                site.wait_archived(revisions[-1])
+            changes = read_changes(client, b"\xff\xff", b"", 2, revisions[-1])
+            assert [event.kv and event.kv.mod_revision for event in changes] == revisions
+
+
+@pytest.mark.parametrize("site", [engine("newest")], indirect=True)
+def test_a_watch_that_was_lost_with_its_token_begins_anew(site: Site) -> None:
+    """The proxy of 3.4.23 serves no watch at all after that."""
+    cluster = site.cluster
+    with site.run_proxy():
+        with cluster.client(site.urls) as client:
+            client.user_add("root", "secret")
+            client.role_add("root")
+            client.user_grant_role("root", "root")
+            client.auth_enable()
+        with (
+            cluster.client(username="root", password="secret") as root,
+            site.archive("--user=root:secret") as archiver,
+        ):
+            site.wait_archived(root.put("a", "1"))
+            cluster.kill()
+            cluster.start_members()
+            root.get("a")
+            site.wait_archived(root.put("a", "2"))
+            assert archiver.poll() is None
+
+
+def test_an_archiver_that_was_too_slow_for_the_proxy_goes_on(site: Site) -> None:
+    with site.run_proxy(), site.cluster.client(site.urls) as client:
+        client.status()
+        with site.archive() as archiver:
+            site.wait_archived(client.put("a", "1"))
+            archiver.send_signal(signal.SIGSTOP)
+            last = max(client.put("a", bytes(10_000)) for _ in range(2000))
+            archiver.send_signal(signal.SIGCONT)
+            site.wait_archived(last)
+
+
+def test_a_history_does_not_wait_for_ever_for_what_a_namespace_hides(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(live_history, "STALL_S", 0)
+    with (
+        site.run_proxy("--namespace=team/"),
+        site.cluster.client(site.urls) as inside,
+        site.cluster.client() as outside,
+    ):
+        first, last = inside.put("a", "1"), outside.put("b", "1")
+        assert len(list(read_changes(inside, b"a", b"", first, first))) == 1
+        inside.timeout_s = 2
+        with pytest.raises(KvClientError, match="outside its namespace"):
+            list(read_changes(inside, b"a", b"", first, last))
