@@ -87,10 +87,14 @@ class Cluster(OneMember):
         self.obeyed: set[int] = set()
         """By an old etcd: the kind of alarm that began last, unless one has ended since."""
         self.log: list[bytes] = []
+        self.has_late_expiry = False
+        """Whether one may wait for the disk: the leader decided it before it applied a stop."""
 
     def apply(self, command: bytes) -> object:
         self.log.append(command)
-        return super().apply(command)
+        was_held, result = self.machine.lessor.is_held, super().apply(command)
+        self.has_late_expiry = self.machine.lessor.is_held and not was_held
+        return result
 
     @property
     def membership(self) -> Membership:
@@ -395,6 +399,9 @@ class Standby:
             assert "may still take over" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
+            primary = self.world.primary
+            if not self.world.is_etcd and primary.machine.standby.phase == Phase.PRIMARY:
+                assert not primary.has_late_expiry, "the old primary's revision runs on"
         elif "could not finish" in result.message:
             assert self.phase != Phase.PRIMARY, result.message
         elif self.progress is progress and "not promoted" in result.message:
@@ -813,6 +820,19 @@ def test_an_alarm_and_a_handing_over_exclude_each_other(
     world.paused.pop(0 if is_proxied_first else 1).resume()
     world.settle()
     assert world.promotions
+
+
+def test_a_promotion_waits_for_the_expiries_behind_its_alarm(
+    clocks: Callable[[World], None],
+) -> None:
+    world = World(0)
+    clocks(world)
+    standby = world.standbys[1]
+    world.is_quiet, world.is_etcd, world.proxied = True, False, standby
+    world.primary.is_old_etcd = False
+    standby.promote()
+    assert standby.phase == Phase.PRIMARY
+    assert not world.primary.has_late_expiry
 
 
 def test_a_proxy_does_not_hide_that_the_primary_is_a_standby(

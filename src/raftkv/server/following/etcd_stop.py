@@ -108,9 +108,12 @@ class StoppedEtcd:
         self._alarms: list[Alarm] = []
         """Those that may be on."""
         try:
-            if _NEEDS_GUARD.match(client.status().version):
+            is_old = _NEEDS_GUARD.match(client.status().version)
+            if is_old:
                 self._raise_guard()
             self._raise(ALARM, KIND)
+            if not is_old:
+                self._await_expiries()
             self._demand_sole()
         except BaseException:
             self.go_on()
@@ -123,6 +126,16 @@ class StoppedEtcd:
 
     def _raise(self, alarm: m.AlarmType, kind: str) -> None:
         self._alarms.append(Alarm(self._mark, kind))
+        self._activate(alarm)
+
+    def _await_expiries(self) -> None:
+        """A raftkvd behind a proxy still ends the leases that expired before it applied the alarm.
+
+        No read waits for those entries, but the same alarm comes behind them if it is raised again.
+        """
+        self._activate(ALARM)
+
+    def _activate(self, alarm: m.AlarmType) -> None:
         request = m.AlarmRequest(m.AlarmAction.ACTIVATE, self._mark, alarm)
         self._client.call(_ALARM, request, m.AlarmResponse, is_write=True)
 
