@@ -41,6 +41,8 @@ def connect_member(options: Options, member: Member) -> Client:
     Raises:
         Unavailable: there is none.
     """
+    if not member.member_id:  # a proxy, which advertises 127.0.0.1:23790 unless it is told better
+        return connect(options)
     problem = Unavailable("it has not started yet")
     for url in member.client_urls:
         client = connect(options, url)
@@ -53,7 +55,7 @@ def connect_member(options: Options, member: Member) -> Client:
             client.close()
             raise
         else:
-            if member.member_id in (0, found_id):  # a proxy lists itself without an ID
+            if member.member_id == found_id:
                 client.timeout_s = options.timeout_s
                 return client
             problem = Unavailable(f"another member, {found_id:x}, answers at its URL {url}", url)

@@ -134,6 +134,20 @@ def test_audit_says_that_it_misses_the_other_members(proxy: Proxy, capsys) -> No
     assert "the log of one member only" in capsys.readouterr().err
 
 
+def test_a_proxy_is_asked_where_it_was_reached(cluster: Cluster, tmp_path: Path, capsys) -> None:
+    """What it advertises may be another cluster's proxy on this machine."""
+    with (
+        Cluster("raftkv", tmp_path, flags=[f"--audit-log={tmp_path / 'audit.log'}"]) as own,
+        Proxy(
+            tmp_path, own.endpoints[0], f"--advertise-client-url={cluster.endpoints[0]}"
+        ) as proxy,
+        own.client([proxy.url]) as client,
+    ):
+        client.put("mine", "1")
+        audit = ["--endpoints", proxy.url, "--command-timeout=20s", "audit", "mine"]
+        wait_for(lambda: run(audit) and '"mine"' in capsys.readouterr().out, 10, "its own line")
+
+
 def test_no_archive_begins_in_a_namespace(cluster: Cluster, tmp_path: Path) -> None:
     with (
         Proxy(tmp_path, ",".join(cluster.endpoints), "--namespace=team/") as proxy,
