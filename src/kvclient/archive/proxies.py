@@ -41,12 +41,12 @@ class Stall:
         return True
 
 
-def draw_range_end() -> bytes:
-    """For a watch of all keys that no proxy merges with another.
+def draw_range_end(prefix: bytes = b"") -> bytes:
+    """For a watch of all keys with a prefix, which no proxy merges with another.
 
-    It may lack keys that begin with 1,024 bytes 0xff, so it is not for members.
+    It may lack keys that go on with 1,024 bytes 0xff, so it is not for members.
     """
-    return _BEYOND_KEYS + os.urandom(8)
+    return prefix + _BEYOND_KEYS + os.urandom(8)
 
 
 def is_proxy(client: Client, endpoint: str | None = None) -> bool:

@@ -1,9 +1,10 @@
-"""``archive`` and ``history`` behind etcd's gRPC proxy, which merges, loses and drops watches."""
+"""Reading all changes through etcd's gRPC proxy, which merges, loses and drops watches."""
 
 from __future__ import annotations
 
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path
@@ -21,7 +22,7 @@ from raftkvctl.past.live_history import ALL_KEYS, read_changes
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby_behind_proxies import run_proxy
 from tests.kit.engines import engine
-from tests.kit.servers import Cluster, free_ports
+from tests.kit.servers import SOURCES, Cluster, free_ports
 from tests.kit.waiting import wait_for
 
 
@@ -85,6 +86,24 @@ def test_nothing_is_skipped_beside_another_watch_of_all_keys(site: Site) -> None
                 site.wait_archived(revisions[-1])
             changes = read_changes(client, b"\xff\xff", b"", 2, revisions[-1])
             assert [event.kv and event.kv.mod_revision for event in changes] == revisions
+
+
+def test_a_mirror_skips_nothing_beside_another_watch_of_its_prefix(site: Site) -> None:
+    command = [
+        sys.executable, "-m", "raftkvctl", "--endpoints", *site.urls, "make-mirror",
+        *site.cluster.endpoints, "--prefix=a/", "--dest-prefix=b/", "--rev=2",
+    ]  # fmt: skip
+    with site.run_proxy(), site.cluster.client(site.urls) as client:
+        for number in range(1100):
+            client.put(f"a/{number}", "1")
+        with closing(client.watch("a/", "a0")) as other:
+            next(other)
+            with subprocess.Popen(command, env={"PYTHONPATH": SOURCES}) as mirror:
+                try:
+                    wait_for(lambda: client.get("b/1099"), 30, "the last key is copied")
+                finally:
+                    mirror.kill()
+        assert len(client.get_prefix("b/")) == 1100
 
 
 @pytest.mark.parametrize("site", [engine("newest")], indirect=True)
