@@ -272,6 +272,11 @@ class Following:
             self._reasons.append(error.message)
             self._warn(f"Archiving waits for the cluster: {error}")
 
+    def _end_outage(self) -> None:
+        if self._reasons:
+            self._reasons.clear()
+            self._warn("The cluster answers again")
+
     def _pause(self) -> None:
         self._is_over.wait(PAUSE_S)
         if self._measure_wait() <= 0:  # nobody knows whether the cluster comes back
@@ -302,9 +307,8 @@ class Following:
         cluster_id, look, retirement = look_at_any(self._client)
         self._refusals, self._revision = 0, look.revision
         self._collector.see(cluster_id, look)
-        if self._reasons:
-            self._reasons.clear()
-            self._warn("The cluster answers again")
+        if self._collector.next_revision > look.revision:  # a proxy may serve reads but no watch
+            self._end_outage()
         self._ask_for_leases()
         if retirement is not None and self._collector.next_revision > look.revision:
             raise retirement
@@ -368,6 +372,7 @@ class Following:
             return
         if isinstance(answer, Exception):
             raise answer
+        self._end_outage()
         (rows, leases), came_s, second = answer
         collector.take(rows, leases, came_s, second)
         if self._tally is not None:

@@ -167,3 +167,23 @@ def test_each_reason_of_an_outage_is_told_once(monkeypatch: pytest.MonkeyPatch) 
     assert told == [f"Archiving waits for the cluster: {one}" for one in ("refused", "expired")]
     archiver.run()  # one more look
     assert told[2:] == ["The cluster answers again"]
+
+
+def test_an_outage_lasts_while_only_reads_are_answered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(following, "PAUSE_S", 0)
+    tries = [1, 2]
+
+    def refuse() -> None:
+        tries.pop()
+        if not tries:
+            archiver.stop()
+        raise Unavailable("no answer")
+
+    ahead = m.RangeResponse(m.ResponseHeader(revision=9))
+    client: Any = SimpleNamespace(
+        range=lambda _: ahead, status=refuse, endpoints=["a"], log_in_again=lambda: None
+    )
+    told: list[str] = []
+    archiver = Following(client, Collector(8), lambda *_: None, pytest.fail, warn=told.append)
+    archiver.run()
+    assert told == ["Archiving waits for the cluster: no answer"]
