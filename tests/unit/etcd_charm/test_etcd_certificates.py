@@ -81,6 +81,16 @@ def test_etcd_serves_with_no_key_of_rsa_pss():
     assert "RSA-PSS" in find_misfit("etcd", make_pair("-newkey rsa-pss").certificate, serves=True)
 
 
+@pytest.mark.parametrize(
+    ("key", "is_taken"),
+    [("rsa-pss", False), ("ed448", False), ("rsa:2048", True), ("ed25519", True)],
+)
+def test_etcd_trusts_no_unknown_kind_of_key_although_it_would_start(tmp_path, key, is_taken):
+    reader = Reader("etcd", make_program(tmp_path / "program", READS))
+    both = make_pair().certificate + make_pair(f"-newkey {key}").certificate
+    assert (not reader.find_misfit(both)) is is_taken
+
+
 @pytest.mark.parametrize("engine", ["etcd", "raftkv"])
 def test_an_application_with_such_a_certificate_is_refused(bench, engine):
     b, app = bench(), Requirer(1, mtls_cert=make_pair(name=BAD_URI).certificate)

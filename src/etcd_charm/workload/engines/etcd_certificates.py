@@ -19,6 +19,13 @@ from etcd_charm.workload.certificates import TLS_CURVES, UNREADABLE
 from etcd_charm.workload.engines.etcd_program import can_read
 from etcdwire.data_classes import frozen
 
+_KEYS: Final = (
+    PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5,
+    PublicKeyAlgorithmOID.EC_PUBLIC_KEY,
+    PublicKeyAlgorithmOID.ED25519,
+)
+"""Go's TLS knows no others. etcd starts with such a certificate among the trusted ones, but a build of
+Go 1.19 panics when a client then shows another self-signed one of that name, such as its former one."""
 _NEVER_CRITICAL: Final = (
     x509.SubjectKeyIdentifier,
     x509.AuthorityKeyIdentifier,
@@ -43,7 +50,7 @@ class Reader:
     etcd_program: Path
 
     def find_misfit(self, text: str, *, serves: bool = False) -> str:
-        """Return why it would not start with the certificates of a PEM text; empty if it would.
+        """Return why it would not work with the certificates of a PEM text; empty if it would.
 
         ``serves``: it shows the first one and loads its key. The others it only passes on.
         """
@@ -52,9 +59,8 @@ class Reader:
         for block in split_pem(text)[: 1 if serves else None]:
             try:
                 certificate = x509.load_pem_x509_certificate(block.encode())
-                kind = certificate.public_key_algorithm_oid
-                if serves and kind == PublicKeyAlgorithmOID.RSASSA_PSS:
-                    return "this etcd does not take a key of RSA-PSS"
+                if certificate.public_key_algorithm_oid not in _KEYS:
+                    return "etcd takes only keys of RSA (not RSA-PSS), ECDSA or Ed25519"
                 doubt = next(_list_doubts(certificate), "")
             except UNREADABLE as error:
                 doubt = f"it: {error}"
