@@ -483,6 +483,15 @@ def test_nobody_is_called_like_the_signer_of_another_certificate(is_reversed):
     assert [verdict.refusal is None for verdict in verdicts] == [True, True, False]
 
 
+def test_a_new_application_is_not_called_like_a_signer_in_another_case():
+    first = ClientRequest(1, "app", Asked("", "/a/", ""), "app", "CERT", "Vault")
+    second = ClientRequest(2, "vault", Asked("", "/b/", ""), "vault", "CERT", "vault")
+    for standing in ([first], [second], [first, second]):
+        grants = [request.to_grant() for request in standing]
+        verdicts = decide_grants([first, second], grants, (), Settings())
+        assert [verdict.request for verdict in verdicts if not verdict.refusal] == standing
+
+
 def test_applications_that_take_turns_share_their_keys(bench):
     b = bench()
     prefix = "/rollingops/default/cluster/"

@@ -98,7 +98,8 @@ def decide_grants(
     granted: list[ClientRequest] = []
     verdicts = []
     for request in sorted((keep_standing(asked, grants) for asked in requests), key=rank):
-        refusal = request.flaw or off or _find_clash(request, granted, taken)
+        is_new = rank(request)[0]
+        refusal = request.flaw or off or _find_clash(request, granted, taken, is_new=is_new)
         if refusal is None:
             granted.append(request)
         verdicts.append(Verdict(request, refusal))
@@ -132,7 +133,11 @@ def _find_switch(settings: Settings) -> Refusal | None:
 
 
 def _find_clash(
-    request: ClientRequest, granted: Collection[ClientRequest], taken: Collection[str]
+    request: ClientRequest,
+    granted: Collection[ClientRequest],
+    taken: Collection[str],
+    *,
+    is_new: bool,
 ) -> Refusal | None:
     others = [other for other in granted if other.relation_id != request.relation_id]
     is_taken = is_reserved(request.user) or request.user in taken
@@ -142,11 +147,12 @@ def _find_clash(
             f"another user of etcd is called {request.user!r}",
             "give the client certificate another common name",
         )
+    # OpenSSL looks for a signer by name, ignoring case, and would take one for the other. What an
+    # earlier charm has granted in another case stays: the names may differ in other parts.
     for other in granted:
-        if request.user != other.user and (
-            request.user == other.signer or request.signer == other.user
-        ):
-            # OpenSSL looks for a signer by name, and would take one for the other.
+        pairs = ((request.user, other.signer), (request.signer, other.user))
+        is_alike = any(a.lower() == b.lower() if is_new else a == b for a, b in pairs)
+        if request.user != other.user and is_alike:
             return Refusal(
                 TAKEN,
                 f"its certificate is called like the signer of another's ({other.application}), or "
