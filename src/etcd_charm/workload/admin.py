@@ -34,6 +34,7 @@ PLAIN: Mapping[str, str] = {
     "can only promote a learner member which is in sync with leader": "still catching up",
     "re-configuration failed due to not enough started members": "too few members run for a change",
     "unhealthy cluster": "not all members run",
+    "not leader": "another member has just become the Raft leader: try again",
     LEADER_ONLY: "the members are choosing a leader: try again in a moment",
     NOT_CAPABLE.message: "this standby has no copy yet, so it cannot take over: see juju status",
 }

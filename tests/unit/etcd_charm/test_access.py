@@ -308,7 +308,7 @@ def test_the_last_certificate_of_a_name_says_the_role_of_its_user():
 
 def test_what_is_not_known_is_not_revoked_by_name(bench):
     b, state = with_credentials(bench, cn="alice")
-    with pytest.raises(testing.ActionFailed, match="alice"):
+    with pytest.raises(testing.ActionFailed, match=r"alice.*try again"):
         run_action(b, "revoke-client-certificate", state, cn="bob")
 
 

@@ -529,14 +529,18 @@ def test_the_machine_remembers_since_when_there_is_no_quorum(machine):
     assert note(50) == 50
 
 
-def test_a_refusal_that_may_pass_is_said_in_plain_words_too(paths, monkeypatch):
+@pytest.mark.parametrize(
+    ("refusal", "said"),
+    [("unhealthy cluster", "^not all members run$"), ("not leader", "Raft leader: try again")],
+)
+def test_a_refusal_that_may_pass_is_said_in_plain_words_too(paths, monkeypatch, refusal, said):
     """etcd takes no learner while a voter is missing, and says that with the code UNAVAILABLE."""
 
     def refuse(*_):
-        raise Unavailable("etcdserver: unhealthy cluster", "http://10.0.0.1:2379")
+        raise Unavailable(f"etcdserver: {refusal}", "http://10.0.0.1:2379")
 
     monkeypatch.setattr(Admin, "_connect", refuse)
-    with pytest.raises(Retry, match=r"^not all members run$"):
+    with pytest.raises(Retry, match=said):
         Admin(paths).add_learner(["http://10.0.0.1:2379"], "https://10.0.0.2:2380")
 
 

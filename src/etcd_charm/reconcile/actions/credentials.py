@@ -192,7 +192,7 @@ class CredentialActions:
             )
             raise ActionRefused(
                 f"nothing is revoked: no certificate {asked} is known. Known "
-                f"are: {known}. If another unit issued it within the last minute, revoke it by its cn"
+                f"are: {known}. If another unit has just issued it, try again in a few minutes"
             )
         ended = credentials.list_ended(bag, bags.ISSUED)  # or the clock is ahead
         revoked = (*juju.revoked, *chosen, *(e for e in ended if e.cn == name and not serial))
