@@ -15,6 +15,7 @@ from kvclient import KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import list_spans
 from kvclient.archive.following import NAMESPACE
+from raftkvctl.__main__ import run
 from raftkvctl.options import UsageError
 from raftkvctl.past import live_history
 from raftkvctl.past.archiving import _begin
@@ -137,6 +138,16 @@ def test_an_archiver_that_was_too_slow_for_the_proxy_goes_on(site: Site) -> None
             last = max(client.put("a", bytes(10_000)) for _ in range(2000))
             archiver.send_signal(signal.SIGCONT)
             site.wait_archived(last)
+
+
+def test_a_revert_names_the_oldest_revision(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with site.run_proxy(), site.cluster.client(site.urls) as client:
+        client.put("a", "1")
+        client.compact(client.put("a", "2"))
+        assert run(["--endpoints", *site.urls, "revert", "a", "--to-revision=2", "-y"]) == 1
+    assert "the oldest that can be used is 3" in capsys.readouterr().err
 
 
 def test_a_history_does_not_wait_for_ever_for_what_a_namespace_hides(

@@ -13,7 +13,7 @@ from etcdwire import messages as m
 from etcdwire.changes import rows as change_rows
 from etcdwire.changes.rows import rows_of
 from etcdwire.changes.segments import decode_segment
-from etcdwire.errors import AUTH_OLD_REVISION, PERMISSION_DENIED, TOO_MANY_REQUESTS, ApiError
+from etcdwire.errors import AUTH_OLD_REVISION, PERMISSION_DENIED, TOO_MANY_REQUESTS, ApiError, Code
 from etcdwire.hot import encode_tombstone
 from etcdwire.protobuf import encode
 from kvclient import Client, RequestError, Unavailable
@@ -167,6 +167,27 @@ def test_each_reason_of_an_outage_is_told_once(monkeypatch: pytest.MonkeyPatch) 
     assert told == [f"Archiving waits for the cluster: {one}" for one in ("refused", "expired")]
     archiver.run()  # one more look
     assert told[2:] == ["The cluster answers again"]
+
+
+@pytest.mark.parametrize(
+    "text", ["no leader", "leader changed", "request timed out, possibly due to connection lost"]
+)
+def test_an_outage_is_known_without_its_code(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """So etcd's gRPC proxy passes it on."""
+    monkeypatch.setattr(following, "PAUSE_S", 0)
+
+    def behave(line: Line, stream_id: int) -> None:
+        if len(server.calls) == 1:
+            line.answer(stream_id)
+        else:
+            archiver.stop()
+            line.fail(stream_id, Code.UNKNOWN, f"etcdserver: {text}")
+
+    told: list[str] = []
+    with StrictServer(behave) as server, Client([server.url], timeout_s=1) as client:
+        archiver = Following(client, Collector(8), lambda *_: None, print, warn=told.append)
+        archiver.run()
+    assert told[0].startswith("Archiving waits for the cluster")
 
 
 def test_an_outage_lasts_while_only_reads_are_answered(monkeypatch: pytest.MonkeyPatch) -> None:
