@@ -65,6 +65,8 @@ class RevisionTimes:
         self._ring = Ring(file, SLOT_BYTES, SLOTS)
         self._next = self._find_end()
         """The number of the next slot."""
+        self._written = self._next
+        """The number behind the last one that the disk took."""
         self._recent: deque[bytes] = deque(maxlen=RECENT)
         self._last = self._read_one(self._next - 1)
         self._is_asking = False
@@ -136,10 +138,15 @@ class RevisionTimes:
 
     def _note(self, moment: Moment) -> None:
         self._last = moment
-        slot = pack_moment(moment)
-        self._recent.append(slot)
-        self._submit(partial(self._ring.write, self._next, slot))
+        self._recent.append(pack_moment(moment))
+        self._submit(partial(self._write, self._next, moment))
         self._next += 1
+
+    def _write(self, number: int, moment: Moment) -> None:
+        """What follows a refused slot is late: that may keep a valid moment of an earlier round."""
+        is_late = moment.is_late or number != self._written
+        self._ring.write(number, pack_moment(moment._replace(is_late=is_late)))
+        self._written = number + 1
 
     def _forget(self) -> None:
         """A standby has the revisions of its primary, and does not know when they were made."""
@@ -158,4 +165,5 @@ class RevisionTimes:
         recent = [*self._recent, pack_moment(present)]
         # The oldest slots are the next to be written: perhaps before they are read.
         first, end = self._next - SLOTS + RECENT, self._next - len(self._recent)
-        return lambda: self._ring.read(first, end) + b"".join(recent)
+        gap = bytes(SLOT_BYTES if self._written < end else 0)
+        return lambda: self._ring.read(first, end) + gap + b"".join(recent)

@@ -251,6 +251,21 @@ def test_no_time_is_wrong_while_a_disk_is_full_now_and_then(seed: int, member: M
             assert known.guess_revision(NOON + second) in (0, revision)
 
 
+@pytest.mark.parametrize(("refused", "later"), [(10, SLOTS - RECENT - 5), (SLOTS + RECENT, 0)])
+def test_slots_of_an_earlier_round_do_not_join_later_ones(
+    member: Member, refused: int, later: int
+) -> None:
+    """A full disk that copies on write refuses to overwrite, too. A round later, they come first."""
+    member.live(SLOTS + 100, puts=1)
+    member.is_disk_full = True
+    member.live(refused, puts=1)
+    member.is_disk_full = False
+    member.live(later, puts=1)
+    known = member.known
+    for second in (1000, SLOTS + 1000):
+        assert known.guess_revision(NOON + second) in (0, second + 1)
+
+
 def test_a_standby_knows_times_since_it_took_over(member: Member) -> None:
     member.live(10, puts=1)
     member.machine.standby.phase = Phase.FOLLOWING
