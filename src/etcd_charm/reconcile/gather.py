@@ -342,16 +342,14 @@ def _choose_options(
     Those are this machine's own, unless the Juju leader has recorded others since. A leader whose
     machine cannot follow an option, or that does not run, records none.
     """
-    claim = bags.decode_claim(bag)
-    founded_with = claim.engine if claim else ""
-    present = _read_options(charm, charm.config, founded_with, machine, addresses)
+    present = _read_options(charm, charm.config, bag, machine, addresses)
     if present.is_usable:
         return present
     own, record = machine.load_options(), bags.decode_options(bag)
     is_own_newer = own.record == record
     candidates = (own.options, record) if is_own_newer else (record, own.options)
     for former in filter(None, candidates):
-        kept = _read_options(charm, former, founded_with, machine, addresses, is_former=True)
+        kept = _read_options(charm, former, bag, machine, addresses, is_former=True)
         if kept.is_usable:
             return replace(kept, problems=present.problems)
     return present
@@ -360,14 +358,15 @@ def _choose_options(
 def _read_options(
     charm: ops.CharmBase,
     options: Mapping[str, Option],
-    founded_with: str,
+    bag: Mapping[str, str],
     machine: OptionsHere,
     addresses: Addresses,
     *,
     is_former: bool = False,
 ) -> _Options:
     settings, problems = load_settings(options)
-    problems += check_engine(settings, founded_with)
+    claim = bags.decode_claim(bag)
+    problems += check_engine(settings, claim.engine if claim else "")
     followed, flaws = read_followed(charm, settings, options)
     if flaws and is_former:
         # Former options name the same secret, and only the machine has its former content.
@@ -375,7 +374,8 @@ def _read_options(
     problems += flaws
     if not problems:
         problems = machine.find_flaws(charm.unit.name, settings, addresses)
-    reader = Reader(settings.engine, machine.etcd_program)
+    granted = "".join(one.certificate for one in bags.decode_grants(bag.get(bags.CLIENTS, "")))
+    reader = Reader(settings.engine, machine.etcd_program, granted)
     return _Options(dict(options), settings, reader, followed, problems, is_usable=not problems)
 
 

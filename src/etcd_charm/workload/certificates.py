@@ -36,6 +36,8 @@ LAST_CALL = dt.timedelta(minutes=15)
 """A server gives its certificate up this long before the end: a hook may wait for others."""
 _NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 UNREADABLE = (
+    KeyError,  # a TLS feature that it does not know
+    TypeError,
     ValueError,
     UnsupportedAlgorithm,
     x509.DuplicateExtension,
@@ -353,7 +355,7 @@ def is_pair(certificate: str, key: str) -> bool:
             leaf.public_key()
             == serialization.load_pem_private_key(key.encode(), None).public_key()
         )
-    except (TypeError, *UNREADABLE):
+    except UNREADABLE:
         return False
 
 
@@ -528,7 +530,7 @@ def find_lapse(certificate: str, authority: str, now: dt.datetime) -> str:
 def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (TypeError, InvalidSignature, *UNREADABLE):
+    except (InvalidSignature, *UNREADABLE):
         return False
     return True
 

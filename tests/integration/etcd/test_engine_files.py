@@ -358,7 +358,15 @@ def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_s
     )
 
 
-@pytest.mark.parametrize(("curve", "is_read"), [("P-224", True), ("secp256k1", False)])
-def test_the_program_says_which_unusual_certificates_it_reads(curve, is_read):
+@pytest.mark.parametrize(
+    ("options", "is_read"),
+    [
+        ("P-224", True),
+        ("secp256k1", False),
+        (f"P-256 -addext 2.25.{2**127}=ASN1:NULL", False),
+        ("P-256 -addext nameConstraints=permitted;email:@example.org", False),
+    ],
+)
+def test_the_program_says_which_unusual_certificates_it_reads(options, is_read):
     reader = Reader("etcd", Path(find_program("etcd")))
-    assert (not reader.find_misfit(make_pair(CURVE + curve).certificate)) is is_read
+    assert (not reader.find_misfit(make_pair(CURVE + options).certificate)) is is_read

@@ -136,9 +136,34 @@ def test_an_application_whose_certificate_the_installed_etcd_reads_is_let_in(ben
 
 def test_a_trial_that_is_killed_decides_nothing(tmp_path):
     reader = Reader("etcd", make_program(tmp_path / "program", "kill -KILL $$"))
-    assert not reader.find_misfit(make_pair().certificate)
     with pytest.raises(Retry):
-        reader.find_misfit(make_pair(name=BAD_URI).certificate)
+        reader.find_misfit(make_pair().certificate)
+
+
+@pytest.mark.parametrize(
+    ("logged", "said"),
+    [("x509: malformed OID", "this etcd does not take it: malformed OID"), ("out of memory", "")],
+)
+def test_only_a_complaint_of_etcd_refuses_what_breaks_no_rule(tmp_path, logged, said):
+    certificate = make_pair().certificate
+    reader = Reader("etcd", make_program(tmp_path / "program", f"echo {logged} >&2"), certificate)
+    assert reader.find_misfit(certificate) == said
+
+
+def test_one_trial_does_for_all_granted_certificates(bench, tmp_path):
+    b = bench()
+    apps = [Requirer(1, name, f"/{name}/") for name in ("one", "two", "three")]
+    state = relate(b, b.found(config={"engine": "etcd"}), *apps)
+    b.engine.etcd_program = make_program(tmp_path / "program", f"echo >>$0.runs; {READS}")
+    b.run(b.context.on.update_status(), state)
+    assert (tmp_path / "program.runs").read_text() == "\n"
+
+
+@pytest.mark.parametrize("feature", ["99", "DER:3000"])
+def test_an_odd_feature_of_tls_fails_no_hook(bench, feature):
+    pair = make_pair(f"{USUAL} -addext tlsfeature={feature}")
+    b, app = bench(), Requirer(1, mtls_cert=pair.certificate)
+    assert "cannot be read" in app.read_refusal(relate(b, b.found(), app))
 
 
 def test_an_etcd_that_reads_less_waits_for_another_certificate(tmp_path):

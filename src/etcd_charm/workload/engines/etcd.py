@@ -107,7 +107,8 @@ class EtcdEngine(Engine):
         if cluster and self.mark.is_file() and self._current.resolve() != target.resolve():
             self._demand_step(cluster, version, supplies)
             self._demand_repair(version, supplies.application)
-        self._demand_reading(target, version, supplies)
+        if self._current.resolve() != target.resolve():
+            self._demand_reading(target, version, supplies)
         self._switch(target)
         (self._paths.etcd_versions / REFUSED_FILE).unlink(missing_ok=True)
         return version

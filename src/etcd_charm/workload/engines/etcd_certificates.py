@@ -1,7 +1,8 @@
 """Certificates that OpenSSL reads and etcd does not.
 
-One of them among the trusted ones keeps etcd from starting. The rules are those of Go's crypto/x509 in
-the newest etcd. Older ones read more, so the program itself decides on a certificate that breaks a rule.
+One of them among the trusted ones keeps etcd from starting. The program itself decides on each one.
+The rules here are some of Go's crypto/x509 in the newest etcd. They word a refusal, and stand in for a
+program that gives no verdict.
 """
 
 import re
@@ -16,7 +17,7 @@ from cryptography.x509.oid import PublicKeyAlgorithmOID
 
 from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.workload.certificates import TLS_CURVES, UNREADABLE
-from etcd_charm.workload.engines.etcd_program import can_read
+from etcd_charm.workload.engines.etcd_program import find_complaint
 from etcdwire.data_classes import frozen
 
 _KEYS: Final = (
@@ -48,6 +49,8 @@ class Reader:
 
     engine: str
     etcd_program: Path
+    granted: str = ""
+    """Certificates that it probably reads, PEM. One trial then does for all of them."""
 
     def find_misfit(self, text: str, *, serves: bool = False) -> str:
         """Return why it would not work with the certificates of a PEM text; empty if it would.
@@ -64,9 +67,16 @@ class Reader:
                 doubt = next(_list_doubts(certificate), "")
             except UNREADABLE as error:
                 doubt = f"it: {error}"
-            if doubt and not can_read(self.etcd_program.resolve(), block):
-                return f"this etcd does not take {doubt}"
+            complaint = self._ask(block)
+            if complaint or (doubt and complaint is None):
+                return f"this etcd does not take {doubt or f'it: {complaint}'}"
         return ""
+
+    def _ask(self, block: str) -> str | None:
+        program = self.etcd_program.resolve()
+        if block in self.granted and find_complaint(program, self.granted) == "":
+            return ""
+        return find_complaint(program, block)
 
 
 def _list_doubts(certificate: x509.Certificate) -> Iterator[str]:

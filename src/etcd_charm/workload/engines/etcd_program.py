@@ -5,6 +5,7 @@ That depends on the Go that built it and on the settings of the build, so its ve
 
 import datetime as dt
 import platform
+import re
 import signal
 import subprocess
 from functools import cache
@@ -24,6 +25,8 @@ _TRIAL: Final = (
     "--listen-client-urls=http://127.0.0.1:0",
     "--advertise-client-urls=http://127.0.0.1:0",
 )
+_COMPLAINT: Final = re.compile(rb"\b(?:x509|asn1): (\w[\w :-]{0,80})")
+"""How Go's errors about a certificate begin."""
 _UNSUPPORTED: Final = {"aarch64": "arm64", "s390x": "s390x", "riscv64": "riscv64"}
 """Architectures that etcd 3.4 calls unsupported unless a variable names them."""
 
@@ -35,14 +38,17 @@ def list_variables() -> dict[str, str]:
 
 
 @cache  # a hook asks several times
-def can_read(program: Path, certificate: str) -> bool:
-    """Whether it starts with a certificate among the trusted ones. One that does not run reads none.
+def find_complaint(program: Path, certificate: str) -> str | None:
+    """Return why it does not start with these trusted certificates; empty if it does.
 
     etcd loads them before it makes its data directory. There this trial ends, having served nobody.
+    `None`: it is not installed, or has ended for another reason.
 
     Raises:
         Retry: the trial was cut short. A guess could cut an application off, or stop the member.
     """
+    if not program.is_file():
+        return None
     own = make_authority("trial", dt.datetime.now(dt.timezone.utc))
     unknown = Retry("etcd has not said yet whether it reads a certificate")
     try:
@@ -60,7 +66,10 @@ def can_read(program: Path, certificate: str) -> bool:
     except subprocess.TimeoutExpired:
         raise unknown from None
     except OSError:
-        return False
+        return None
     if -done.returncode in (signal.SIGKILL, signal.SIGTERM):
         raise unknown
-    return f"mkdir {_NO_FOLDER}".encode() in done.stderr
+    if f"mkdir {_NO_FOLDER}".encode() in done.stderr:
+        return ""
+    found = _COMPLAINT.search(done.stderr)
+    return found[1].decode().strip() if found else None
