@@ -88,6 +88,14 @@ class MemberTimes:
             or 0 < self.guess_revision(second + SKEW_S) < revision
         )
 
+    def has_repeated(self, second: int) -> bool:
+        """Whether it saw its clock come to a second, and go back to before it."""
+        try:
+            self.find_revision(second)
+        except ArchiveError as error:
+            return isinstance(error, RepeatedTimeError)
+        return False
+
     def guess_revision(self, second: int) -> int:
         """As ``find_revision``; 0 if this member does not know."""
         try:
@@ -102,8 +110,9 @@ def find_agreed(members: Sequence[MemberTimes], second: int) -> int:
     Raises:
         ArchiveError: none does, or clocks differ.
     """
-    oldest = min(members, key=lambda one: one.moments[0].revision)  # it says best why none knows
-    member = next((one for one in members if one.guess_revision(second)), oldest)
+    # It says best why none knows.
+    witness = min(members, key=lambda one: (not one.has_repeated(second), one.moments[0].revision))
+    member = next((one for one in members if one.guess_revision(second)), witness)
     revision = member.find_revision(second)
     disputing = set(_list_disputing(members, revision, second))
     for other in members:

@@ -12,7 +12,7 @@ from etcdwire.changes.segments import Moment, SegmentBuilder, name_segment
 from etcdwire.hot import encode_tombstone
 from kvclient.archive import ArchiveError
 from kvclient.archive.folder import History
-from raftkvctl.past.noted_times import MemberTimes, find_archived
+from raftkvctl.past.noted_times import MemberTimes, RepeatedTimeError, find_agreed, find_archived
 
 NOON = 1_800_000_000
 
@@ -72,6 +72,14 @@ def test_a_time_that_the_members_had_twice_is_refused_with_an_archive_too(tmp_pa
     assert find_archived(history, member, NOON + 10) == 9
     with pytest.raises(ArchiveError, match="it was this time twice"):
         find_archived(history, member, NOON + 30)
+
+
+def test_a_member_that_was_away_does_not_hide_that_a_time_came_twice() -> None:
+    before = [Moment(NOON + n, n, n == 1) for n in range(1, 60)]
+    after = [Moment(NOON + 20, 59, is_late=True), Moment(NOON + 30, 60)]
+    away = MemberTimes("a", 1, [before[0], Moment(NOON + 59, 59, is_late=True), *after])
+    with pytest.raises(RepeatedTimeError):
+        find_agreed([away, MemberTimes("b", 2, [*before, *after])], NOON + 30)
 
 
 def test_an_archive_knows_the_times_that_a_member_jumped_over_and_back(tmp_path: Path) -> None:
