@@ -204,3 +204,12 @@ NO_PASSWORD_USER = RequestError(
     "auth: authentication failed, password was given for no password user",
 )
 """etcd forgets to translate this one; clients see it so."""
+
+_CODES = {error.message: error.code for error in globals().values() if isinstance(error, ApiError)}
+
+
+def find_code(message: str) -> Code:
+    """Return the code that belongs to one of etcd's texts; UNKNOWN for any other."""
+    if message.startswith(TIMEOUT.message):  # several go on with a possible cause
+        return TIMEOUT.code
+    return _CODES.get(message, Code.UNKNOWN)

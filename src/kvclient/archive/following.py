@@ -17,7 +17,7 @@ from etcdwire.errors import COMPACTED
 from etcdwire.protobuf import decode
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
-from kvclient.archive.errors import ArchiveError, DivergedError, is_outage, is_passing
+from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
 from kvclient.archive.phases import read_grants, read_part
 from kvclient.archive.proxies import Stall, draw_range_end, has_namespace, is_proxy
 from kvclient.archive.sparing import Due, is_lagging, spare_leader
@@ -251,10 +251,12 @@ class Following:
                     self._finish()
                     self._tally = None
                     self._report(self._collector.skip(error.compact_revision))
+                except Unavailable as error:
+                    self._stall = Stall()
+                    self._explain(error)
+                    self._pause()
+                    self._renew_login()
                 except KvClientError as error:
-                    if is_outage(error):
-                        self._wait_for_cluster(error)
-                        continue
                     self._refusals += 1
                     if not is_passing(error) or self._refusals > REFUSALS_MAX:
                         raise
@@ -265,13 +267,10 @@ class Following:
         finally:
             self._finish()
 
-    def _wait_for_cluster(self, error: KvClientError) -> None:
+    def _explain(self, error: Unavailable) -> None:
         if error.message not in self._reasons:
             self._reasons.append(error.message)
             self._warn(f"Archiving waits for the cluster: {error}")
-        self._stall = Stall()
-        self._pause()
-        self._renew_login()
 
     def _end_outage(self) -> None:
         if self._reasons:

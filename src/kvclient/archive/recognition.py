@@ -14,7 +14,7 @@ from etcdwire import messages as m
 from etcdwire.changes.rows import is_of_no_key, key_of, revision_of
 from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.protobuf import decode
-from kvclient.archive.errors import is_outage, is_passing
+from kvclient.archive.errors import is_passing
 from kvclient.archive.folder import list_spans, read_file
 from kvclient.errors import RequestError
 
@@ -78,7 +78,7 @@ def has_other_keys(
         try:
             found = client.range(m.RangeRequest(key, revision=last)).kvs
         except RequestError as error:
-            if is_passing(error) or is_outage(error):
+            if is_passing(error):
                 raise
             return False  # compacted, retired or not allowed: who reads on hears of that
         if found != ([row] if row else []):

@@ -6,7 +6,7 @@ import math
 import socket
 from typing import Final, NoReturn
 
-from etcdwire.errors import Code
+from etcdwire.errors import Code, find_code
 from etcdwire.http import grpc
 from etcdwire.http.frames import REFUSED_STREAM
 from etcdwire.http.http2_client import ClientStream
@@ -106,6 +106,8 @@ def check_status(stream: ClientStream, endpoint: str) -> None:
     if code == 0:
         return
     text = grpc.decode_message_text(stream.headers.get(b"grpc-message", b""))
+    if code == Code.UNKNOWN:  # etcd's gRPC proxy passes texts on without their codes
+        code = find_code(text)
     if text == _LEARNER:
         raise Unavailable(text, endpoint, is_permanent=True)
     if text == _DROPPED:

@@ -12,7 +12,7 @@ from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import COMPACTED, REQUEST_TOO_LARGE, TOO_MANY_OPS
+from etcdwire.errors import REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
 from kvclient.watches import CompactedError, Watch, orders_progress
@@ -145,7 +145,11 @@ def is_too_large(error: RequestError) -> bool:
 
 def is_compacted(error: KvClientError) -> bool:
     """Whether a request failed because its revision is compacted."""
-    return COMPACTED.message in error.message  # etcd's gRPC proxy drops the code
+    return (
+        isinstance(error, RequestError)
+        and error.code == Code.OUT_OF_RANGE
+        and "compacted" in error.message
+    )
 
 
 @contextlib.contextmanager

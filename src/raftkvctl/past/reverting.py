@@ -13,7 +13,7 @@ from typing import Final
 
 from etcdwire import messages as m
 from etcdwire.data_classes import changeable
-from etcdwire.errors import LEASE_NOT_FOUND
+from etcdwire.errors import Code
 from kvclient import Client, KvClientError, RequestError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -201,8 +201,7 @@ class Revert:
             except RequestError as error:
                 if is_too_large(error):
                     return self._write_apart(changes, old)
-                lacks_lease = error.message == LEASE_NOT_FOUND.message
-                if not lacks_lease or not self._drop_ended_leases(old.values()):
+                if error.code != Code.NOT_FOUND or not self._drop_ended_leases(old.values()):
                     raise
                 continue  # a lease has ended since the old rows were read
             if answer.succeeded:

@@ -73,6 +73,16 @@ def test_a_lease_that_has_ended_is_not_kept(proxy: str) -> None:
         lease.close()
 
 
+def test_refusals_have_their_codes(proxy: str) -> None:
+    with Client([proxy], timeout_s=PATIENT_S) as client:
+        with pytest.raises(RequestError) as caught:
+            client.put("key", "1", lease=4711)
+        assert caught.value.code == Code.NOT_FOUND
+        with pytest.raises(RequestError) as caught:
+            client.compact(1 << 40)
+        assert caught.value.code == Code.OUT_OF_RANGE
+
+
 def test_the_history_of_a_key_ends_without_progress(proxy: str) -> None:
     with Client([proxy], timeout_s=5) as client:
         first = client.put("past", "1")
