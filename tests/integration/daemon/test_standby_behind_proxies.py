@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.server.following.follower import NAMESPACE
-from tests.integration.daemon.test_standby import wait_equal
+from tests.integration.daemon.test_standby import standby_command, wait_equal
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports
 from tests.kit.waiting import wait_for
@@ -48,3 +48,22 @@ def test_no_changes_are_taken_through_a_namespace(name: str, proxy: str, tmp_pat
         with run_proxy(proxy, address, tmp_path, endpoints, "--namespace=team/"):
             wait_for(lambda: NAMESPACE in client.status().errors, 60, "the refusal")
             assert (client.get("other"), client.get("a")) == (b"1", None)
+
+
+@pytest.mark.parametrize("name", [engine("etcd"), engine("newest")])
+def test_the_revision_does_not_come_from_a_proxy_s_cache(name: str, tmp_path: Path) -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    leasing = "--experimental-leasing-prefix=leasing/"
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster(name, tmp_path) as primary,
+        primary.client() as source,
+        run_proxy(name, address, tmp_path, f"--endpoints={primary.endpoints[0]}", leasing),
+        Cluster("raftkv", tmp_path / "standby", flags=(f"--follow=http://{address}",)) as standby,
+        standby.client() as client,
+    ):
+        for value in "12":
+            source.put("k", value)
+            wait_equal(client, source)
+        assert standby_command(standby, "promote") == 0
+        assert not source.get_prefix("leasing/")

@@ -67,8 +67,10 @@ class _Call(Protocol):
 
 def _read_through_quorum(call: _Call) -> m.ResponseHeader:
     """The header of a linearizable read. A cluster that has retired refuses those of keys."""
+    # A range: etcd's proxy with a leasing prefix caches single keys, and their headers.
+    request = m.RangeRequest(b"\0", b"\0\0", count_only=True)
     try:
-        header = call(_RANGE, m.RangeRequest(b"\0", count_only=True), m.RangeResponse).header
+        header = call(_RANGE, request, m.RangeResponse).header
     except RequestError as error:
         if TOOK_OVER not in error.message:
             raise
