@@ -9,8 +9,8 @@ from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import Message, of
 
 SAMPLES_PATH: Final = b"/raftkv.Usage/Samples"
-SAMPLE_VERSION: Final = 2
-"""Samples of version 1 end with field 25. They are read as they are, and vouch for no later field."""
+SAMPLE_VERSION: Final = 3
+"""Version 1 ends with field 25, version 2 with 35. Both are read as they are, and vouch for no later one."""
 
 
 @changeable
@@ -92,6 +92,8 @@ class MemberSample(Message):
     """Worker processes that ended, or could not be started."""
     version: int = of(35, "int64")
     """0 stands for version 1."""
+    is_stopped: bool = of(36, "bool")
+    """Whether a standby's alarm CORRUPT was on. Fields 26 and 27 leave out a standby's alarms."""
 
 
 @changeable

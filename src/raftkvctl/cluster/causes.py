@@ -18,6 +18,13 @@ class Cause:
     """Whether all members note the same."""
 
 
+STOPPED: Final = Cause(
+    -2,
+    "a standby stopped this cluster to take over (alarm CORRUPT)",
+    "if it took over, send clients there, and leave the alarm on until this cluster follows it: "
+    "otherwise both take writes",
+    is_shared=True,
+)
 DATABASE_FULL: Final = Cause(
     -1,
     "the quota of the database was reached (alarm NOSPACE)",

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.own_services.samples import (
-    SAMPLE_VERSION,
     SAMPLES_PATH,
     MemberSample,
     SamplesRequest,
@@ -152,7 +151,7 @@ def list_notes(
         notes.append(f"No cause is known, but a leader was elected {_describe_time(changing)}.")
     if unseen := _list_unseen(members, samples):
         notes.append(f"Samples of {', '.join(unseen)} are missing.")
-    if any(one.version < SAMPLE_VERSION for one in samples):
+    if not all(one.version for one in samples):
         notes.append(OLD_SAMPLES)
     return notes
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample
+from etcdwire.own_services.samples import MemberSample
 from etcdwire.own_services.standby import StandbyStatusResponse
 from raftkvctl.cluster.causes import (
     BEHIND,
@@ -36,6 +36,7 @@ from raftkvctl.cluster.causes import (
     RETIRED,
     STOLEN_CPU,
     STOOD_STILL,
+    STOPPED,
     UNCLEAR,
     UNRECORDED,
     WATCHES,
@@ -149,7 +150,7 @@ def correct_leader_changes(members: Sequence[MemberHistory]) -> None:
         led_term, counts_first = 0, False
         for one in member.samples:
             if one.uptime_ms <= one.interval_ms:  # version 1 counts the first leader of a run
-                counts_first = one.version < SAMPLE_VERSION
+                counts_first = not one.version
             if counts_first and one.leader_changes:
                 one.leader_changes, counts_first = one.leader_changes - 1, False
             if one.term == led_term:
@@ -309,6 +310,8 @@ def _look(
     sample: MemberSample, former: MemberSample | None, usual_sync_us: int
 ) -> Iterator[Found]:
     seconds = max(sample.interval_ms / 1000, 0.001)
+    if sample.is_stopped:
+        yield STOPPED, "", "writes were refused", 1
     if sample.is_database_full:
         yield DATABASE_FULL, "", "writes were refused", 1
     if sample.is_corrupt:

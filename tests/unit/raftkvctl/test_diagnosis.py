@@ -127,6 +127,7 @@ CASES = {
     "stolen": ({"cpu_stolen": 400, "cpu_own": 900}, "the host of m1 gave it too little processor"),
     "full quota": ({"is_database_full": True, "sync_mean_us": 90_000},
                    "the quota of the database was reached"),
+    "stop": ({"is_stopped": True, "is_database_full": True}, "a standby stopped this cluster"),
     "damage": ({"is_corrupt": True}, "the data of a member was found damaged"),
     "no descriptors": ({"connections_delayed": 9, "cpu_waiting": 700, "lag_us": 90_000},
                        "m1 could not open more files"),

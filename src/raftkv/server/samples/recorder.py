@@ -16,7 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from etcdwire.messages import AlarmType
 from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample, MethodSample, PeerSample
+from etcdwire.own_services.standby import is_stop_mark
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
 from raftkv.replica.state.standby import Phase
@@ -185,9 +187,14 @@ class Recorder:
         host, alarms = self._host, self._host.machine.alarms
         # A member above its quota refuses writes before it has raised the alarm.
         is_above = host.is_full and not host.is_disk_full and host.standby.phase == Phase.PRIMARY
-        is_full = alarms.is_full or is_above
+        kinds = {kind for member_id, kind in alarms.active if not is_stop_mark(member_id)}
         self._refusals.look(
-            {"disk": host.is_disk_full, "quota": is_full, "corrupt": alarms.is_corrupt}
+            {
+                "disk": host.is_disk_full,
+                "quota": AlarmType.NOSPACE in kinds or is_above,
+                "corrupt": AlarmType.CORRUPT in kinds,
+                "stopped": alarms.is_stopped,
+            }
         )
         self._troubles.look({one: host.peer_trouble(one) for one in host.membership.members})
         if self.is_just_started:  # members that start together wait for each other
@@ -257,6 +264,7 @@ class Recorder:
             compacted=counts.compacted if counts.compacted != former.compacted else 0,
             is_database_full="quota" in refusals,
             is_corrupt="corrupt" in refusals,
+            is_stopped="stopped" in refusals,
             connections=counts.accepted - former.accepted,
             connections_delayed=counts.delayed - former.delayed,
             core_wait=1 + share(machine.measure_core_wait_us(machine_before), 0)

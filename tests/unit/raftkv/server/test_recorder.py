@@ -10,16 +10,25 @@ from typing import Any
 
 import pytest
 
+from etcdwire.messages import AlarmType
 from etcdwire.own_services.samples import MemberSample
+from etcdwire.own_services.standby import STOP_MARK
 from raftkv.server.samples.recorder import LOOK_S, Recorder
+from raftkv.store.upkeep.alarms import Alarms
 from raftkv.values import Member, MemberId, Membership
 from tests.kit.one_member import OneMember
 
+ALARMS = {
+    "quota": [(9, AlarmType.NOSPACE)],
+    "damage": [(9, AlarmType.CORRUPT)],
+    "stop": [(STOP_MARK << 48, AlarmType.NOSPACE), (STOP_MARK << 48, AlarmType.CORRUPT)],
+}
 CONDITIONS: dict[str, Callable[[MemberSample], object]] = {
     "is_disk_full": attrgetter("is_disk_full"),
     "is_full": attrgetter("is_database_full"),
-    "alarms.is_full": attrgetter("is_database_full"),
-    "alarms.is_corrupt": attrgetter("is_corrupt"),
+    "quota": attrgetter("is_database_full"),
+    "damage": attrgetter("is_corrupt"),
+    "stop": lambda one: one.is_stopped and not (one.is_corrupt or one.is_database_full),
     "is_cut_off": lambda sample: sample.peers[0].trouble,
 }
 
@@ -40,7 +49,6 @@ class WithPeer(OneMember):
 def record(condition: str, looks: str, folder: Path) -> str:
     """Which samples have a condition. Each has four looks; ``x`` is one at which it holds."""
     host: Any = WithPeer()
-    owner, _, name = condition.rpartition(".")
     now_s = 1000.0
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.monotonic", lambda: now_s)
@@ -50,7 +58,10 @@ def record(condition: str, looks: str, folder: Path) -> str:
         try:
             for look in looks.replace(" ", ""):
                 now_s += LOOK_S
-                setattr(host.machine.alarms if owner else host, name, look == "x")
+                if condition in ALARMS:
+                    host.machine.alarms = Alarms(ALARMS[condition] if look == "x" else ())
+                else:
+                    setattr(host, condition, look == "x")
                 host.later.pop()()
         finally:
             recorder.stop()
