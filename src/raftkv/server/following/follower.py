@@ -16,6 +16,7 @@ from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError
 from kvclient.archive.phases import read_status
+from kvclient.archive.proxies import has_namespace
 from kvclient.archive.sparing import spare_leader
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import RESERVE_BYTES, says_full
@@ -49,7 +50,6 @@ from raftkv.server.following.proposals import (
     Proposals,
     ask_loop,
 )
-from raftkv.server.following.proxies import has_namespace
 from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress

@@ -15,6 +15,7 @@ from etcdwire.data_classes import frozen
 from etcdwire.messages import KeyValue, ResponseHeader
 from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError, Unavailable
+from kvclient.archive.proxies import Stall, is_proxy
 from kvclient.archive.sparing import Due, is_lagging
 from kvclient.watches import keeps_deletions
 from raftkv.auth.state import AuthState
@@ -43,7 +44,6 @@ from raftkv.server.following.proposals import (
     list_client_urls,
     list_names,
 )
-from raftkv.server.following.proxies import Stall, is_proxy
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
 from raftkv.server.following.source import STALE, Source
 from raftkv.server.following.status import Progress
