@@ -24,7 +24,8 @@ def breaking(content, sizes, *, tags="", knows_ranges=True):
 
     class Breaking(Answers):
         def do_GET(self):  # noqa: N802 - as `http.server` calls it
-            start = int(self.headers.get("Range", "0").strip("bytes=-")) if knows_ranges else 0
+            wanted = self.headers.get("Range", "0").removeprefix("bytes=")
+            start = int(wanted.partition("-")[0]) if knows_ranges else 0
             self.send_response(206 if start else 200)
             if start:
                 self.send_header("Content-Range", f"bytes {start}-{len(content) - 1}/*")
@@ -54,6 +55,12 @@ def test_a_download_resumes_wherever_it_broke(sizes):
     with breaking(encrypted, sizes) as store:
         store.get("renamed.tar.gz", back := io.BytesIO(), KEY)
     assert back.getvalue() == CONTENT
+
+
+@pytest.mark.parametrize("sizes", [[0], [5, 5], [39]])
+def test_first_bytes_come_whole(sizes):
+    with breaking(CONTENT[:50], sizes) as store:
+        assert dict(store.read_all(["segment"], 40)) == {"segment": CONTENT[:40]}
 
 
 @pytest.mark.parametrize(

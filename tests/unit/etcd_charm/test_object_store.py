@@ -335,6 +335,26 @@ def test_success_counts_only_when_the_store_has_what_was_sent(archive, kept, siz
     assert answers.kept is None, "what is damaged must not be listed"
 
 
+def test_an_upload_counts_whose_last_answer_was_lost(archive):
+    class Completed(Forgetful):
+        def do_POST(self):
+            if "uploadId" in self.path:
+                self.take()
+                self.refuse(404, "NoSuchUpload")
+            else:
+                super().do_POST()
+
+        def do_DELETE(self):
+            self.answer(204, b"")
+
+    archive.write_bytes(bytes(object_store.PART_BYTES + 1))
+    with serving(Completed) as endpoint:
+        assert "NoSuchUpload" in put(endpoint, archive)
+        Completed.kept = archive.read_bytes()
+        store = object_store.ObjectStore(Bucket("backups", "a", "s", endpoint))
+        assert store.put(archive, "etcd") == f"etcd/{archive.name}"
+
+
 @pytest.mark.parametrize("status", [500, 503])
 def test_an_error_that_passes_is_retried(archive, monkeypatch, status):
     monkeypatch.setattr(object_store, "TRIES", 2)

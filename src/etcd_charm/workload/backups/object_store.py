@@ -130,15 +130,22 @@ class ObjectStore(SnapshotStore):
                 metadata[CHECKSUM] = _hash(stream)
             self._drop_unfinished(client, folder)
             sent = _SentContent(content)
-            client.put_object(
-                self._bucket.name,
-                self._name(snapshot_id),
-                cast("BinaryIO", sent),
-                size_bytes,
-                metadata=metadata,
-                part_size=PART_BYTES,
-                num_parallel_uploads=1,
-            )
+            try:
+                client.put_object(
+                    self._bucket.name,
+                    self._name(snapshot_id),
+                    cast("BinaryIO", sent),
+                    size_bytes,
+                    metadata=metadata,
+                    part_size=PART_BYTES,
+                    num_parallel_uploads=1,
+                )
+            except minio.S3Error as error:
+                # The request that completes an upload is repeated if its answer was lost.
+                is_over = error.code == "NoSuchUpload" and sent.size_bytes == size_bytes
+                if is_over and self._has_stored(client, snapshot_id, sent):
+                    return snapshot_id
+                raise
             if not self._has_stored(client, snapshot_id, sent):
                 raise NeedsOperator(
                     f"{self._place}: it reported success, but does not have what was sent: "
@@ -255,18 +262,22 @@ class ObjectStore(SnapshotStore):
             def read(name: str) -> tuple[str, bytes]:
                 if not size_bytes:
                     return name, b"".join(self._download(client, name).read_pieces())
-                try:
-                    answer = client.get_object(self._bucket.name, self._name(name), 0, size_bytes)
-                except minio.S3Error as error:
-                    if error.code == "InvalidRange":  # an empty object has no first bytes
-                        return name, b""
-                    raise
-                with closing(answer):
-                    return name, answer.read(size_bytes, decode_content=False)
+                return name, self._read_start(client, name, size_bytes)
 
             waiting = iter(names)
             while some := list(islice(waiting, readers)):
                 yield from pool.map(read, some)
+
+    def _read_start(self, client: minio.Minio, name: str, size_bytes: int) -> bytes:
+        request = partial(client.get_object, self._bucket.name, self._name(name))
+        download = Download(lambda offset: request(offset, size_bytes - offset))
+        try:
+            with closing(download.read_pieces()) as pieces:
+                return _PieceReader(pieces).read(size_bytes)
+        except minio.S3Error as error:
+            if error.code == "InvalidRange":  # an empty object has no first bytes
+                return b""
+            raise
 
     def remove(self, names: Iterable[str]) -> None:
         with self._connect() as client:
