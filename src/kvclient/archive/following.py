@@ -19,7 +19,13 @@ from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
 from kvclient.archive.phases import read_grants, read_part
-from kvclient.archive.proxies import Stall, draw_range_end, has_namespace, is_proxy
+from kvclient.archive.proxies import (
+    BeyondQuotaError,
+    Stall,
+    draw_range_end,
+    has_namespace,
+    is_proxy,
+)
 from kvclient.archive.sparing import Due, is_lagging, spare_leader
 from kvclient.archive.tally import Tally
 from kvclient.client import Client
@@ -173,19 +179,24 @@ class _CheckedCursor(RowCursor):
     """Looks for a proxy with each stream: endpoints may differ, and a proxy may start with other flags."""
 
     is_proxied = False
+    _is_checked = False
 
     def __init__(self, collector: Collector, client: Client) -> None:
         super().__init__(collector)
         self._client = client
 
     def request(self) -> bytes:
-        self.is_proxied = is_proxy(self._client)
+        self.is_proxied, self._is_checked = is_proxy(self._client), False
         self._wanted.range_end = draw_range_end() if self.is_proxied else ALL_KEYS
         return super().request()
 
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
-        if self._is_new_stream and has_namespace(self._client, endpoint):
-            raise ArchiveError(NAMESPACE)
+        if not self._is_checked:
+            # Waiting would lose changes: a compaction is the remedy for a full quota.
+            with contextlib.suppress(BeyondQuotaError):
+                if has_namespace(self._client, endpoint):
+                    raise ArchiveError(NAMESPACE)
+                self._is_checked = True
         return super().take(body, endpoint)
 
 

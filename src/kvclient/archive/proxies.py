@@ -11,16 +11,23 @@ import os
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import EMPTY_KEY, Code
+from etcdwire.errors import EMPTY_KEY, NO_SPACE, Code
 from etcdwire.own_services.usage import USAGE_PATH, UsageRequest, UsageResponse
 from kvclient.client import Client
 from kvclient.errors import RequestError
 
 STALL_S: Final = 10.0
 """So long a watch through a proxy may bring none of the changes that the cluster has."""
+_FULL: Final = (
+    "an etcd beyond its quota does not tell whether this proxy has a namespace: name the members"
+)
 _BEYOND_KEYS: Final = b"\xff" * 1024
 _MEMBERS: Final = b"/etcdserverpb.Cluster/MemberList"
 _TXN: Final = b"/etcdserverpb.KV/Txn"
+
+
+class BeyondQuotaError(RequestError):
+    """An old etcd, such as 3.4.16, refuses the transaction that would show a namespace."""
 
 
 class Stall:
@@ -82,6 +89,8 @@ def _takes_empty_key(client: Client, endpoint: str | None) -> bool:
     try:
         client.call(_TXN, m.TxnRequest(success=[read]), m.TxnResponse, endpoint=endpoint)
     except RequestError as error:
+        if error.message == NO_SPACE.message:
+            raise BeyondQuotaError(error.code, _FULL, error.endpoint) from None
         if error.message != EMPTY_KEY.message:
             raise
         return False

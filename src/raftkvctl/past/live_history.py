@@ -12,7 +12,7 @@ from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
+from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
 from kvclient.watches import CompactedError, Watch, orders_progress
@@ -58,10 +58,11 @@ def read_rows(client: Client, keys: Sequence[bytes], revision: int) -> dict[byte
     try:
         answer = client.call(b"/etcdserverpb.KV/Txn", request, m.TxnResponse)
     except RequestError as error:
-        if not is_too_large(error):
+        is_full = error.message == NO_SPACE.message  # etcd 3.4.16 then refuses any transaction
+        if not (is_full or is_too_large(error)):
             raise
-        if len(keys) == 1:  # a plain read is smaller
-            return {row.key: row for row in client.range(ranges[0]).kvs}
+        if is_full or len(keys) == 1:  # a plain read is smaller
+            return {row.key: row for one in ranges for row in client.range(one).kvs}
         half = len(keys) // 2
         return read_rows(client, keys[:half], revision) | read_rows(client, keys[half:], revision)
     found = [response.response_range or m.RangeResponse() for response in answer.responses]
