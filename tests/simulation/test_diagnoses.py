@@ -36,6 +36,7 @@ REASONS = {
     causes.DISK_FULL: {"full disk"},
     causes.DATABASE_FULL: {"quota"},
     causes.CORRUPT: {"corrupt"},
+    causes.STOPPED: {"taken over"},
     causes.LINK: {"slow link", "cut"},
     causes.CONNECTIONS: {"handshakes"},
     causes.OTHER_PROGRAMS: {"hogs"},
@@ -126,7 +127,7 @@ class Case:
     def is_hidden(self, fault: Fault, at_s: float) -> bool:
         """Whether the manual allows that another fault is named in its place."""
         member = self.history.members.get(fault.member)
-        is_shared = fault.kind in ("slow link", "cut", "quota", "corrupt")
+        is_shared = fault.kind in ("slow link", "cut", "quota", "corrupt", "taken over")
         leaders = {one for when_s, one in self.history.leaders if abs(when_s - at_s) < SAMPLE_S}
         is_unsampled = fault.kind == "asleep" and fault.ended_s > self.history.now_s - SAMPLE_S
         if member is None or self.missing or is_unsampled:
@@ -216,6 +217,8 @@ STORIES: dict[str, list[tuple]] = {
     "a hung worker": [("hung worker", 2, 30, 90)],
     "a hung worker beside other programs": [("hung worker", 2, 30, 90), ("hogs", 2, 80, 100, 0.08)],
     "a suspended machine": [("asleep", 2, 30, 70)],
+    "a standby that takes over": [("taken over", 1, 30, 999)],
+    "damage, and later a standby": [("corrupt", 1, 30, 45), ("taken over", 1, 80, 999)],
 }  # fmt: skip
 
 

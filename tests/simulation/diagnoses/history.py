@@ -14,11 +14,14 @@ from typing import Any
 
 import pytest
 
+from etcdwire.messages import AlarmType
+from etcdwire.own_services.standby import STOP_MARK
 from raftkv.api.measures.figures import Figures
 from raftkv.server.samples import recorder
 from raftkv.server.samples.machine import MachineCounters
 from raftkv.server.samples.recorder import LOOK_S, Recorder
 from raftkv.server.samples.standstills import Standstills
+from raftkv.store.upkeep.alarms import Alarms
 from raftkvctl.cluster.diagnosing import END_MS
 from raftkvctl.cluster.diagnosis import MemberHistory
 
@@ -45,6 +48,11 @@ KINDS: dict[str, tuple[tuple[float, ...], tuple[float, ...]]] = {
     "lead": ((STEP_S,), (0,)),
 }
 """How long each may last, and the seconds of a sync, a round trip, a turn or a clock's error."""
+ALARMS = {
+    "quota": (1, AlarmType.NOSPACE),
+    "corrupt": (1, AlarmType.CORRUPT),
+    "taken over": (STOP_MARK << 48, AlarmType.CORRUPT),
+}
 STILL = {"down", "frozen", "asleep", "removed"}
 
 
@@ -194,7 +202,7 @@ class History:
         self.rng, self.faults, self.folder = rng, faults, folder
         self.now_s = 0.0
         self.term = self.leader_id = 1
-        self.alarms = SimpleNamespace(is_full=False, is_corrupt=False)
+        self.alarms = Alarms()
         self.members = {one: Member(self, one) for one in range(1, size + 1)}
         self.leaders: list[tuple[float, int]] = []
         self._starts_s = {one: rng.uniform(0, 5) for one in self.members}
@@ -236,8 +244,9 @@ class History:
             ):
                 self.members[one.member] = Member(self, one.member)
         active = [one for one in self.faults if one.began_s <= self.now_s < one.ended_s]
-        self.alarms.is_full = any(one.kind == "quota" for one in active)
-        self.alarms.is_corrupt = any(one.kind == "corrupt" for one in active)
+        for kind, alarm in ALARMS.items():
+            is_on = any(one.kind == kind for one in active)
+            (self.alarms.activate if is_on else self.alarms.deactivate)(*alarm)
         for member_id, member in list(self.members.items()):
             member.faults = {one.kind: one.size_s for one in active if one.member == member_id}
             if "removed" in member.faults:
