@@ -114,7 +114,8 @@ def _read_through_proxy(
         if watch.cursor.next_revision == first:
             raise KvClientError(
                 f"revisions {first} to {last} do not come through the proxy, perhaps as they are "
-                "outside its namespace: name the members in --endpoints"
+                "outside its namespace: name the members in --endpoints, or on a slow link raise "
+                "--command-timeout"
             )
         first = watch.cursor.next_revision
 

@@ -162,5 +162,5 @@ def test_a_history_does_not_wait_for_ever_for_what_a_namespace_hides(
         first, last = inside.put("a", "1"), outside.put("b", "1")
         assert len(list(read_changes(inside, b"a", b"", first, first))) == 1
         inside.timeout_s = 2
-        with pytest.raises(KvClientError, match="outside its namespace"):
+        with pytest.raises(KvClientError, match=r"outside its namespace.*--command-timeout"):
             list(read_changes(inside, b"a", b"", first, last))
