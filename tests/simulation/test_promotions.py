@@ -240,8 +240,6 @@ class PrimaryClient(Client):
         is_brought &= world.primary.machine.standby.phase != Phase.RETIRED  # asked for its header
         is_brought &= not path.endswith((b"/RoleAdd", b"/RoleDelete"))  # these ask for nothing
         assert cast(Turn, self.turn).is_taken or not is_brought, "older answers may replace it"
-        if self.switching and path.endswith((b"/HandOver", b"/Alarm")):
-            assert not self.switching.is_doubted, "the primary may have another history"
         assert not world.has_lone_guard(), "a member that restarts would miss writes"
         if self.switching:
             self.check_switch(self.switching)
@@ -266,6 +264,10 @@ class PrimaryClient(Client):
         if progress.is_switching and not self.has_begun_stop:
             self.has_begun_stop = True
             assert not self.standby.room.full, "a member would refuse writes"
+            assert not progress.is_doubted, "it stops a primary that may have another history"
+            progress.is_doubted = self.world.has_break(0.5)
+        elif not self.has_begun_stop:
+            progress.is_doubted |= self.world.has_break(0.05)
 
     def dial(self, timeout_s: float | None = None) -> Any:
         """For the ends of alarms, which are sent together."""
@@ -365,8 +367,9 @@ class Standby:
             for command in course.take(self.world.primary.cluster_id, rows):
                 assert isinstance(self.cluster.apply(command), tuple)
             self.progress.compared_at_s = 0.0
+            lasting = 0.95 if self.progress.is_switching else 0.7
             self.progress.is_doubted &= (
-                not self.world.is_quiet and self.world.chance.random() < 0.7
+                not self.world.is_quiet and self.world.chance.random() < lasting
             )
 
     def look(self) -> None:
@@ -399,6 +402,8 @@ class Standby:
             assert "may still take over" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
+            is_doubted = result > 0 and progress is not None and progress.is_doubted
+            assert not is_doubted, "the primary may have had another history"
             primary = self.world.primary
             if not self.world.is_etcd and primary.machine.standby.phase == Phase.PRIMARY:
                 assert not primary.has_late_expiry, "the old primary's revision runs on"
@@ -539,6 +544,10 @@ class World:
             0.4 if is_there else 0.15
         ):
             self.set_rival(m.AlarmAction.DEACTIVATE if is_there else m.AlarmAction.ACTIVATE)
+
+    def has_break(self, probability: float) -> bool:
+        """Whether the connection to a distant primary breaks, so that it may have been replaced."""
+        return bool(self.round_trip_s) and not self.is_quiet and self.chance.random() < probability
 
     def has_lone_guard(self) -> bool:
         """Whether an old etcd does not obey a guard that is on, unless a rival without one caused that."""
@@ -1095,6 +1104,16 @@ def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Switch, "_await_comparison", lambda _: None)
 
 
+def compare_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A break while a promotion is prepared does not keep it from stopping the primary."""
+    monkeypatch.setattr(Switch, "_await_comparison", cache(Switch._await_comparison))
+
+
+def overlook_a_late_break(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whichever cluster got the stop retires."""
+    monkeypatch.setattr(Switch, "_demand_compared", lambda _: None)
+
+
 def trust_any_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody counts the keys after an old etcd's compaction."""
     monkeypatch.setattr(lookout, "keeps_deletions", lambda _: True)
@@ -1153,6 +1172,8 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         overlook_rivals,
         promote_in_any_term,
         promote_in_doubt,
+        compare_once,
+        overlook_a_late_break,
         pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
         pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
         trust_any_snapshot,

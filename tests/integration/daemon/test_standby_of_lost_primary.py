@@ -139,6 +139,31 @@ def emptied_twin(primary: Cluster, folder: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
+    engine: str, tmp_path: Path
+) -> None:
+    """It happens in the place of the promotion's first call, and the last change is the same."""
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster(engine, tmp_path) as primary,
+        emptied_twin(primary, tmp_path / "twin") as twin,
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", flags=(f"--follow={board.url}",)) as standby,
+        primary.client() as source,
+        twin.client() as restored,
+        standby.client() as client,
+    ):
+        source.put("heartbeat", "1")  # as the twin has
+        for one, value in ((source, "old"), (restored, "new")):
+            one.put("a", value)
+            one.put("heartbeat", "2")
+        wait_for(lambda: standby_command(standby, "promote", "--dry-run") == 0, 60, "it follows")
+        board.switch(twin.endpoints[0], lambda data: data.startswith(b"PRI * HTTP/2"))
+        wait_for(lambda: standby_command(standby, "promote") == 0, 60, "it takes over")
+        assert client.get("a") == b"new"
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
 def test_a_primary_may_lose_its_data_at_any_step_towards_a_copy(
     engine: str, tmp_path: Path
 ) -> None:

@@ -73,6 +73,11 @@ class Progress:
         """What keeps this standby from being up to date; empty when all is well."""
         return self.error or self.retirement
 
+    @property
+    def is_comparing(self) -> bool:
+        """Whether a promotion has to wait for the end of a doubt."""
+        return self.is_doubted and not self.is_comparison_futile
+
     def find_problem(self, now_s: float) -> str:
         """The same, or why changes may still come but no promotion works: the primary answers no
         more, or what no watch tells does not arrive.

@@ -176,6 +176,7 @@ class Switch(threading.Thread):
         self._catch_up(revision)
         self._demand_room()
         self._demand_copy()
+        self._demand_compared()
         return revision
 
     def _switch(self) -> float:
@@ -235,6 +236,7 @@ class Switch(threading.Thread):
         elif status.phase in ("copying", "following"):
             raise NotAppliedError(CHAINED.format(status.other))
         self._draw_level()
+        self._await_comparison()  # the calls above outlast a break
         self._demand_disks()  # what has arrived meanwhile may have filled them
 
     def _demand_primary(self) -> None:
@@ -287,8 +289,7 @@ class Switch(threading.Thread):
         """
         host, progress, deadline = self._host, self._progress, time.monotonic() + COMPARISON_S
         while not progress.error:
-            is_open = progress.is_doubted and not progress.is_comparison_futile
-            if not is_open or self._has_taken_over():
+            if not progress.is_comparing or self._has_taken_over():
                 return
             if (host.leader_id, host.term) != (host.member_id, self._term):
                 raise _ReplacedError  # its comparison has ended with that
@@ -296,6 +297,15 @@ class Switch(threading.Thread):
                 raise NotAppliedError(progress.retirement or COMPARING)
             time.sleep(LOOK_EVERY_S)
         raise NotAppliedError(progress.error)
+
+    def _demand_compared(self) -> None:
+        """The same without waiting, as writers wait: another cluster may have got the stop.
+
+        Raises:
+            NotAppliedError: following was interrupted since.
+        """
+        if (error := self._progress.error) or self._progress.is_comparing:
+            raise NotAppliedError(error or COMPARING)
 
     def _has_taken_over(self) -> bool:
         """Whether a look has completed what a leader before had begun."""
