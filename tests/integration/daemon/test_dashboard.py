@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire import messages as m
 from kvclient import Client
+from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.daemon.test_faults import leader_of
 from tests.kit.browser import PROGRAM, Browser
 from tests.kit.servers import Cluster
@@ -177,6 +179,18 @@ def test_a_dead_member_is_shown_as_dead(tmp_path: Path) -> None:
             wait_for(lambda: browser.evaluate(drawn), WAIT_S, f"the last {span}")  # noqa: B023
         browser.click("#span-minute")
         browser.screenshot(Path(os.environ.get("SCREENSHOTS", tmp_path)) / "dashboard-dead.png")
+
+
+@needs_browser
+def test_the_alarm_of_a_promotion_is_no_damage(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client, Browser() as browser:
+        stop = StoppedEtcd(client, make_mark(1, (), 1))
+        browser.open(f"{cluster.endpoints[0]}/dashboard")
+        wait_for(lambda: browser.text("#health") == "stopped by a standby", WAIT_S, "the stop")
+        stop.go_on()
+        alarm = m.AlarmRequest(m.AlarmAction.ACTIVATE, 1, m.AlarmType.CORRUPT)
+        client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, m.AlarmResponse, is_write=True)
+        wait_for(lambda: browser.text("#health") == "corrupt", WAIT_S, "the damage")
 
 
 @needs_browser
