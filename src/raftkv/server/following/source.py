@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -27,6 +26,7 @@ from kvclient import (
 )
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.phases import read_status
+from kvclient.archive.proxies import draw_range_end
 from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
 from kvclient.methods.lease_times import read_lease_times
@@ -334,7 +334,7 @@ class Source:
         if not self.has_compacted(revision):
             return known
         # etcd's proxy merges watches of the same keys: the end of this one would end the others.
-        nearly_all = (b"\0", b"\xff" * 16 + os.urandom(8))
+        nearly_all = (b"\0", draw_range_end())
         with contextlib.closing(self.watch(revision, keys=nearly_all)) as answers:
             try:
                 next(answers, None)
