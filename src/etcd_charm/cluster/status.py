@@ -359,6 +359,8 @@ def _describe_running_app(facts: Facts, plan: Plan) -> Report | None:
     view = facts.view
     if facts.is_dying and (view is None or not view.has_quorum):
         return None  # a leaving unit may not be able to ask: the next leader sets the status
+    if facts.clock_problem:
+        return Report(Level.BLOCKED, f"{facts.unit}: {facts.clock_problem}")
     if view is None and not plan.blocked and _knows_no_member(facts):
         return None  # a leader that has just been added has not met the others yet
     if view is None:

@@ -185,6 +185,7 @@ def test_a_clock_that_is_further_off_is_named(bench, monkeypatch):
     assert isinstance(state.unit_status, testing.BlockedStatus)
     assert "this machine's clock says" in state.unit_status.message
     assert "set the clock that is wrong" in state.unit_status.message
+    assert state.app_status == testing.BlockedStatus(f"etcd/0: {state.unit_status.message}")
 
 
 def test_a_certificate_that_begins_later_is_issued_again():
