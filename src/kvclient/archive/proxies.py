@@ -15,6 +15,7 @@ from etcdwire.errors import EMPTY_KEY, NO_SPACE, Code
 from etcdwire.own_services.usage import USAGE_PATH, UsageRequest, UsageResponse
 from kvclient.client import Client
 from kvclient.errors import RequestError
+from kvclient.watches import Cursor, Watch
 
 STALL_S: Final = 10.0
 """So long a watch through a proxy may bring none of the changes that the cluster has."""
@@ -54,6 +55,27 @@ def draw_range_end(prefix: bytes = b"") -> bytes:
     It may lack keys that go on with 1,024 bytes 0xff, so it is not for members.
     """
     return prefix + _BEYOND_KEYS + os.urandom(8)
+
+
+class _UnmergedCursor(Cursor):
+    """Looks for a proxy with each stream: a watch that began at a member may go on at one."""
+
+    def __init__(self, client: Client, key: bytes, end: bytes, start_revision: int) -> None:
+        super().__init__(key, end, start_revision)
+        self._client, self._end = client, end
+        self._prefix = b"" if end == b"\0" else key
+
+    def request(self) -> bytes:
+        is_proxied = is_proxy(self._client)
+        self._wanted.range_end = draw_range_end(self._prefix) if is_proxied else self._end
+        return super().request()
+
+
+def watch_unmerged(client: Client, key: bytes, end: bytes, start_revision: int) -> Watch:
+    """Watch the range of a prefix, or one key. Through a proxy that key counts as a prefix."""
+    watch = Watch(client, key, end, start_revision)
+    watch.cursor = _UnmergedCursor(client, key, end, start_revision)
+    return watch
 
 
 def is_proxy(client: Client, endpoint: str | None = None) -> bool:

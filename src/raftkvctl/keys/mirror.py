@@ -9,8 +9,7 @@ from dataclasses import dataclass, replace
 
 from etcdwire import messages as m
 from kvclient import Client, ClientTLS, prefix_end
-from kvclient.archive.proxies import draw_range_end, is_proxy
-from kvclient.watches import Watch
+from kvclient.archive.proxies import watch_unmerged
 from raftkvctl.grammar import Commands
 from raftkvctl.keys.requests import to_bytes
 from raftkvctl.options import Options, UsageError, connect, read_credentials, read_endpoints
@@ -133,9 +132,7 @@ class Mirror:
         """
         start_revision = start_revision if start_revision > 1 else self.copy_base() + 1
         key, end = self._range()
-        if is_proxy(self._source):
-            end = draw_range_end(self._prefix)
-        for answer in Watch(self._source, key, end, start_revision).answers():
+        for answer in watch_unmerged(self._source, key, end, start_revision).answers():
             for operations in _by_revision(answer.events, self._moved, self._operations_max):
                 self._destination.txn(m.TxnRequest(success=operations))
                 self.copied_count += len(operations)

@@ -14,7 +14,7 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
-from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
+from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy, watch_unmerged
 from kvclient.watches import CompactedError, Watch, orders_progress
 
 PAGE_KEYS: Final = 10_000
@@ -82,14 +82,15 @@ def read_changes(
         return
     is_proxied = is_proxy(client)
     if _has_progress(client, key, is_proxied=is_proxied):
-        watch = Watch(client, key, end, first)
+        # Only our proxy tells of progress, and it skips nothing.
+        watch = (Watch if is_proxied else watch_unmerged)(client, key, end, first)
         with _asking_for_progress(watch):
             yield from _read_until(watch, key, end, last)
     # Without progress only the last revision itself shows the end, and it may be any key's.
     elif is_proxied:
         yield from _read_through_proxy(client, key, end, first, last)
     else:
-        yield from _read_until(Watch(client, *ALL_KEYS, first), key, end, last)
+        yield from _read_until(watch_unmerged(client, *ALL_KEYS, first), key, end, last)
 
 
 def _read_until(watch: Watch, key: bytes, end: bytes, last: int) -> Iterator[m.Event]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,7 @@ from kvclient import KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import list_spans
 from kvclient.archive.following import NAMESPACE
+from kvclient.archive.proxies import watch_unmerged
 from raftkvctl.__main__ import run
 from raftkvctl.options import UsageError
 from raftkvctl.past import live_history
@@ -87,6 +90,23 @@ def test_nothing_is_skipped_beside_another_watch_of_all_keys(site: Site) -> None
                 site.wait_archived(revisions[-1])
             changes = read_changes(client, b"\xff\xff", b"", 2, revisions[-1])
             assert [event.kv and event.kv.mod_revision for event in changes] == revisions
+
+
+def test_a_watch_that_moves_from_a_member_to_the_proxy_skips_nothing(site: Site) -> None:
+    with (
+        site.run_proxy(),
+        site.cluster.client(site.urls) as proxied,
+        site.cluster.client([*site.cluster.endpoints, *site.urls]) as client,
+    ):
+        revisions = [proxied.put("a/1", "") for _ in range(1100)]
+        watch = watch_unmerged(client, b"a/", b"a0", revisions[0])
+        watch.cursor.request()
+        client.next_endpoint()
+        with closing(proxied.watch("a/", "a0")) as other, closing(watch.events()) as events:
+            next(other)
+            watch.until_s = time.monotonic() + 30
+            found = islice(events, len(revisions))
+            assert [event.kv and event.kv.mod_revision for event in found] == revisions
 
 
 def test_a_mirror_skips_nothing_beside_another_watch_of_its_prefix(site: Site) -> None:
