@@ -27,7 +27,8 @@ _RANGE: Final = b"/etcdserverpb.KV/Range"
 
 def where_now(key: bytes) -> m.RangeRequest:
     """Asks for the revision that the cluster has reached, as who may watch a key may do."""
-    return m.RangeRequest(key, count_only=True)
+    # A range: etcd's proxy with a leasing prefix caches single keys, and their headers.
+    return m.RangeRequest(key, key + b"\0", count_only=True)
 
 
 def revision_after(answer: m.RangeResponse) -> int:

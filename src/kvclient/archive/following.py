@@ -31,6 +31,7 @@ from kvclient.archive.tally import Tally
 from kvclient.client import Client
 from kvclient.connections.connection import Connection
 from kvclient.errors import KvClientError, RequestError, Unavailable
+from kvclient.following import where_now
 from kvclient.watches import CompactedError, Cursor, Watch, keeps_deletions
 
 ALL_KEYS: Final = b"\0"
@@ -60,7 +61,7 @@ Answer = tuple[Batch, float, int] | Exception
 def look_at(client: Client) -> tuple[int, Look]:
     """Which cluster it is, and how far."""
     asked_s = time.monotonic()
-    header = client.range(m.RangeRequest(ALL_KEYS, count_only=True)).header
+    header = client.range(where_now(ALL_KEYS)).header
     assert header is not None, "every answer has one"
     return header.cluster_id, Look(header.revision, asked_s, time.monotonic(), int(time.time()))
 

@@ -15,6 +15,7 @@ from etcdwire import messages as m
 from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy, watch_unmerged
+from kvclient.following import where_now
 from kvclient.watches import CompactedError, Watch, orders_progress
 
 PAGE_KEYS: Final = 10_000
@@ -36,7 +37,7 @@ _TOO_LARGE: Final = (
 
 def read_header(client: Client, key: bytes) -> m.ResponseHeader:
     """The header of a linearizable read, with the store's revision."""
-    return client.range(m.RangeRequest(key, count_only=True)).header or m.ResponseHeader()
+    return client.range(where_now(key)).header or m.ResponseHeader()
 
 
 def list_keys(client: Client, key: bytes, end: bytes, revision: int) -> Iterator[m.KeyValue]:

@@ -16,7 +16,7 @@ import pytest
 from kvclient import KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import list_spans
-from kvclient.archive.following import NAMESPACE
+from kvclient.archive.following import NAMESPACE, look_at
 from kvclient.archive.proxies import watch_unmerged
 from raftkvctl.__main__ import run
 from raftkvctl.options import UsageError
@@ -184,3 +184,15 @@ def test_a_history_does_not_wait_for_ever_for_what_a_namespace_hides(
         inside.timeout_s = 2
         with pytest.raises(KvClientError, match=r"outside its namespace.*--command-timeout"):
             list(read_changes(inside, b"a", b"", first, last))
+
+
+def test_the_revision_does_not_come_from_the_cache_of_a_leasing_proxy(site: Site) -> None:
+    with (
+        site.run_proxy("--experimental-leasing-prefix=leasing/"),
+        site.cluster.client() as direct,
+        site.cluster.client(site.urls) as client,
+    ):
+        for value in "123":
+            revision = direct.put("a/1", value)
+            assert live_history.read_header(client, b"a/").revision == revision
+            assert look_at(client)[1].revision == revision
