@@ -16,6 +16,7 @@ from etcdwire import messages as m
 from kvclient import Client
 from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.daemon.test_faults import leader_of
+from tests.integration.daemon.test_standby import standby_command
 from tests.kit.browser import PROGRAM, Browser
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
@@ -191,6 +192,16 @@ def test_the_alarm_of_a_promotion_is_no_damage(tmp_path: Path) -> None:
         alarm = m.AlarmRequest(m.AlarmAction.ACTIVATE, 1, m.AlarmType.CORRUPT)
         client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, m.AlarmResponse, is_write=True)
         wait_for(lambda: browser.text("#health") == "corrupt", WAIT_S, "the damage")
+
+
+@needs_browser
+def test_a_retired_cluster_is_not_called_healthy(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, Browser() as browser:
+        browser.open(f"{cluster.endpoints[0]}/dashboard")
+        wait_for(lambda: browser.text("#health") == "healthy", WAIT_S, "it is healthy")
+        assert standby_command(cluster, "retire") == 0
+        wait_for(lambda: browser.text("#health") == "takes no writes", WAIT_S, "it has retired")
+        assert "retired for another cluster" in browser.text("body")
 
 
 @needs_browser

@@ -28,6 +28,7 @@ from raftkv.api.pages.http import (
     not_found,
 )
 from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
+from raftkv.replica.state import standby
 
 PREFIX: Final = "/dashboard"
 STATE: Final = f"{PREFIX}/state"
@@ -146,6 +147,7 @@ def describe(host: Host) -> dict[str, Any]:
         "usedBytes": host.used_bytes(),
         "quotaBytes": host.limits.quota_bytes,
         "members": members,
+        "part": standby.describe(machine.standby),
         "alarms": [
             {"member": f"{member_id:x}", "type": AlarmType(kind).name}
             for member_id, kind in sorted(machine.alarms.active)

@@ -39,6 +39,9 @@ export function judge(state) {
       text: `${listed(names, "and")} ${names.length > 1 ? "are" : "is"} down since ${clock(since)}: ${rest}`,
     };
   }
+  if (state.part) {
+    return { badge: "takes no writes", kind: "warn", text: `This cluster takes no writes: ${state.part}. See raftkvctl standby status.` };
+  }
   const text = voters.length < 2 ? "One member: when it is down, so is the database."
     : spare ? `${voters.length} members: ${spare} may fail.` : `${voters.length} members: none may fail. Add one.`;
   return { badge: "healthy", kind: "good", text };
