@@ -80,6 +80,11 @@ class AlarmType(enum.IntEnum):
     NOSPACE = 1
     CORRUPT = 2
 
+    @classmethod
+    def name_of(cls, number: int, unknown: str = "") -> str:
+        """Members accept other numbers too. Those are called ``unknown``, or else by their digits."""
+        return next((kind.name for kind in cls if kind == number), unknown or str(number))
+
 
 class DowngradeAction(enum.IntEnum):
     """What is to become of a downgrade."""

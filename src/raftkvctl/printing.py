@@ -210,7 +210,7 @@ def print_fields(message: Message, *, use_hex: bool = False) -> None:
     elif isinstance(message, m.AlarmResponse):
         for alarm in message.alarms:
             print(f'"MemberID" : {_id_text(alarm.memberID, use_hex=use_hex)}')
-            print(f'"AlarmType" : {m.AlarmType(alarm.alarm).name}\n')
+            print(f'"AlarmType" : {m.AlarmType.name_of(alarm.alarm)}\n')
     elif isinstance(message, m.MemberListResponse):
         for member in message.members:
             _print_member_fields(member, use_hex=use_hex)

@@ -9,7 +9,6 @@ from etcdwire.data_classes import immutable
 from kvclient.methods.calls import AsyncCalls, Calls, Question, Steps, awaited, blocking
 
 _MAINTENANCE: Final = "/etcdserverpb.Maintenance/"
-_ALARM_NAMES: Final = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 
 
 @immutable
@@ -35,10 +34,7 @@ class KeyValueHash:
 
 def _alarms(request: m.AlarmRequest, *, is_write: bool) -> Question[tuple[Alarm, ...]]:
     def read(answer: m.AlarmResponse) -> tuple[Alarm, ...]:
-        return tuple(
-            Alarm(row.memberID, _ALARM_NAMES.get(row.alarm, str(row.alarm)))
-            for row in answer.alarms
-        )
+        return tuple(Alarm(row.memberID, m.AlarmType.name_of(row.alarm)) for row in answer.alarms)
 
     path = (_MAINTENANCE + "Alarm").encode()
     return Question(path, request, m.AlarmResponse, read, is_write)
@@ -53,7 +49,8 @@ def _alarm_list() -> Question[tuple[Alarm, ...]]:
 
 
 def _disarm(alarm: Alarm) -> Question[tuple[Alarm, ...]]:
-    kind = next((number for number, name in _ALARM_NAMES.items() if name == alarm.kind), None)
+    is_number = alarm.kind.removeprefix("-").isdecimal()
+    kind = int(alarm.kind) if is_number else m.AlarmType.__members__.get(alarm.kind)
     if kind is None:
         raise ValueError(f"alarms are NOSPACE or CORRUPT, not {alarm.kind}")
     request = m.AlarmRequest(m.AlarmAction.DEACTIVATE, alarm.member_id, kind)

@@ -79,7 +79,7 @@ def _call(client: Client, method: str, request: Message, response: type[R]) -> R
 def _print_alarms(options: Options, answer: m.AlarmResponse) -> int:
     def simple() -> None:
         for alarm in answer.alarms:
-            kind = m.AlarmType(alarm.alarm).name
+            kind = m.AlarmType.name_of(alarm.alarm)
             print(f"memberID:{alarm.memberID} alarm:{kind} ")
 
     printing.show(options, answer, simple)
@@ -195,7 +195,7 @@ def _describe_alarms(client: Client) -> str:
         alarms = _call(client, "Alarm", m.AlarmRequest(m.AlarmAction.GET), m.AlarmResponse).alarms
     except KvClientError:
         return "Unable to fetch the alarm list"
-    names = "".join(m.AlarmType(alarm.alarm).name + " " for alarm in alarms)
+    names = "".join(m.AlarmType.name_of(alarm.alarm, "UNKNOWN") + " " for alarm in alarms)
     return f"Active Alarm(s): {names}" if names else ""
 
 

@@ -149,7 +149,7 @@ def describe(host: Host) -> dict[str, Any]:
         "members": members,
         "part": standby.describe(machine.standby),
         "alarms": [
-            {"member": f"{member_id:x}", "type": AlarmType(kind).name}
+            {"member": f"{member_id:x}", "type": AlarmType.name_of(kind)}
             for member_id, kind in sorted(machine.alarms.active)
         ],
         "minute": figures.activity.describe(),

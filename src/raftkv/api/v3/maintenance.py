@@ -44,7 +44,7 @@ def status(host: Host, call: Call, data: bytes) -> None:
     header = _header(host)
     problems = [] if host.leader_id != NO_MEMBER else ["etcdserver: no leader"]
     problems += [
-        f"memberID:{member} alarm:{_alarm_name(kind)} "
+        f"memberID:{member} alarm:{AlarmType.name_of(kind)} "
         for member, kind in sorted(host.machine.alarms.active)
     ]
     problems += _describe_standby(host)
@@ -80,10 +80,6 @@ def _describe_standby(host: Host) -> list[str]:
         if progress.error:
             texts.append(progress.error)
     return texts
-
-
-def _alarm_name(kind: int) -> str:
-    return AlarmType(kind).name if kind in AlarmType.__members__.values() else str(kind)
 
 
 def alarm(host: Host, call: Call, data: bytes) -> None:

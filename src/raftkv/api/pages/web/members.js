@@ -28,7 +28,7 @@ export function judge(state) {
   if (stops.length) {
     return { badge: "corrupt", kind: "bad", text: "Members hold different data. Find out which with raftkvctl endpoint hashkv --cluster, and replace that member." };
   }
-  if (state.alarms.length) {
+  if (state.alarms.some((alarm) => alarm.type === "NOSPACE")) {
     return { badge: "database full", kind: "bad", text: "The database is full: only reads and deletions work. Delete keys and compact, or raise the quota." };
   }
   if (silent.length) {

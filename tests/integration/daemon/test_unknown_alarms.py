@@ -1,0 +1,28 @@
+"""Members accept an alarm whose number has no name: all tools show it, and can end it."""
+
+import json
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from etcdwire import messages as m
+from raftkvctl.__main__ import run
+from tests.kit.servers import PATIENT_S, Cluster
+
+
+def test_it_is_shown_and_ended(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        url, alarm = cluster.endpoints[0], m.AlarmRequest(m.AlarmAction.ACTIVATE, 1, 7)
+        client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, m.AlarmResponse, is_write=True)
+        for command, code, text in (
+            ("alarm list", 0, "alarm:7"),
+            ("alarm list -w fields", 0, '"AlarmType" : 7'),
+            ("endpoint health", 1, "Active Alarm(s): UNKNOWN"),
+        ):
+            assert run(["--endpoints", url, *command.split()]) == code
+            assert text in "".join(capsys.readouterr())
+        with urllib.request.urlopen(f"{url}/dashboard/state", timeout=PATIENT_S) as answer:
+            assert json.load(answer)["alarms"] == [{"member": "1", "type": "7"}]
+        assert [one.kind for one in client.alarm_disarm()] == ["7"]
+        assert not client.alarm_list()
