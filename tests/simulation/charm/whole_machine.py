@@ -35,6 +35,7 @@ from etcd_charm.cluster.steps import (
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.engines.interface import (
     REVISION_MARGIN,
+    FollowedOptions,
     Prepared,
     Proof,
     RestoreOptions,
@@ -81,6 +82,10 @@ class WholeMachine(FakeEngine):
         """Where the data of that restore begins."""
         self.target: Path | None = None
         """Where the present data is archived when a restore replaces it."""
+
+    def save_options(self, followed: FollowedOptions) -> None:
+        self.model.note_options()
+        super().save_options(followed)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         self._demand_room()

@@ -253,14 +253,18 @@ class WholeModel(Machines):
         if not agent.actor.is_dying:
             agent.due.append("start")
 
+    def note_options(self) -> None:
+        """A hook or an action has seen them: if they are right, members may get them later."""
+        present, problems = load_settings(self.options)
+        if not problems:
+            self.right.append(replace(choose_timing(present, 0), tls=True))
+
     def check_settings(self, settings: Settings, former: Settings | None) -> None:
         """Members get options as somebody has typed them, never a mixture with defaults.
 
         Beside a wrong one they do not go back to older ones than they have.
         """
-        present, problems = load_settings(self.options)
-        if not problems:
-            self.right.append(replace(choose_timing(present, 0), tls=True))
+        self.note_options()
         newest_first = self.right[::-1]
         told = replace(settings, tls=True)
         if told not in newest_first:
