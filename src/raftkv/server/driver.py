@@ -686,9 +686,11 @@ class Driver:
 
     def step_down(self, done: Callable[[], None]) -> None:
         """Before a planned stop: hand leadership to the most caught-up voter, then go on."""
-        progress = self.replica.progress()
         voters = self.replica.membership.voters
-        ready = [(p.match, i) for i, p in progress.items() if i in voters and p.is_active]
+        others = [(i, p) for i, p in self.replica.progress().items() if i in voters]
+        ready = [(p.match, i) for i, p in others if p.is_active]
+        if not ready:  # nobody is, for a round trip after each quorum check
+            ready = [(p.match, i) for i, p in others if p.was_active and not self.peer_trouble(i)]
         if not ready:
             done()
             return
