@@ -29,6 +29,7 @@ from kvclient.archive.phases import read_status
 from kvclient.archive.proxies import draw_range_end
 from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
+from kvclient.following import where_now
 from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor, is_too_large
 from raftkv.replica.state.standby import TOOK_OVER
@@ -67,10 +68,8 @@ class _Call(Protocol):
 
 def _read_through_quorum(call: _Call) -> m.ResponseHeader:
     """The header of a linearizable read. A cluster that has retired refuses those of keys."""
-    # A range: etcd's proxy with a leasing prefix caches single keys, and their headers.
-    request = m.RangeRequest(b"\0", b"\0\0", count_only=True)
     try:
-        header = call(_RANGE, request, m.RangeResponse).header
+        header = call(_RANGE, where_now(b"\0"), m.RangeResponse).header
     except RequestError as error:
         if TOOK_OVER not in error.message:
             raise
