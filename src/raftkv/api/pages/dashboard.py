@@ -148,6 +148,7 @@ def describe(host: Host) -> dict[str, Any]:
         "quotaBytes": host.limits.quota_bytes,
         "members": members,
         "part": standby.describe(machine.standby),
+        "isStoppedByStandby": machine.alarms.is_stopped,
         "alarms": [
             {"member": f"{member_id:x}", "type": AlarmType.name_of(kind)}
             for member_id, kind in sorted(machine.alarms.active)

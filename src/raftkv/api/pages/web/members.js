@@ -3,8 +3,6 @@
 import { byId, make } from "./page.js";
 
 const nameOf = (member) => member.name || member.id;
-// A standby's alarms have STOP_MARK of etcdwire/own_services/standby.py in the place of a member.
-const isOfStandby = (alarm) => /^7362[0-9a-f]{12}$/.test(alarm.member);
 const clock = (seconds) => new Date(1000 * seconds).toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
 
 function listed(names, word) {
@@ -21,11 +19,10 @@ export function judge(state) {
     const remedy = spare < 0 ? `Start ${listed(names, "or")}.` : "An election takes a second or two.";
     return { badge: "no leader", kind: "bad", text: `No leader: writes are refused. ${remedy}` };
   }
-  const stops = state.alarms.filter((alarm) => alarm.type === "CORRUPT");
-  if (stops.some(isOfStandby)) {
+  if (state.isStoppedByStandby) {
     return { badge: "stopped by a standby", kind: "warn", text: "A standby has stopped this cluster to take over: writes are refused. See raftkvctl standby status before you end the alarm." };
   }
-  if (stops.length) {
+  if (state.alarms.some((alarm) => alarm.type === "CORRUPT")) {
     return { badge: "corrupt", kind: "bad", text: "Members hold different data. Find out which with raftkvctl endpoint hashkv --cluster, and replace that member." };
   }
   if (state.alarms.some((alarm) => alarm.type === "NOSPACE")) {
