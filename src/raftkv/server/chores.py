@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 from etcdwire.errors import RequestError
 from etcdwire.messages import AlarmType
 from raftkv.api.audit.calls import audit_expired
-from raftkv.api.host import Host
+from raftkv.api.host import Host, list_reached
 from raftkv.api.v3.lease import KeepAliveStream
 from raftkv.api.v3.watch import WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm, encode_compact, encode_expire
@@ -229,9 +229,8 @@ class Chores:
         if not self._leads or now < self._compare_disks_at_ms:
             return
         self._compare_disks_at_ms = now + COMPARE_DISKS_MS
-        figures, progress = host.figures, host.progress()
-        voters = host.membership.voters
-        well = [i for i, p in progress.items() if i in voters and p.is_active]
+        figures = host.figures
+        well = list_reached(host).intersection(host.membership.voters)
         own_s = list(figures.log_syncs)
         to = self._slow_disk.step(now, own_s, {i: figures.peer(i).appends for i in well})
         if to != NO_MEMBER:

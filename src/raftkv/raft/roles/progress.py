@@ -181,9 +181,13 @@ class Progress:
 
 def find_successor(voters: Iterable[MemberId], progress: Mapping[MemberId, Progress]) -> MemberId:
     """Return the voter that holds most of the log, one heard lately before one that was not."""
-    best, best_rank = NO_MEMBER, (False, 0)
+    best, best_rank = NO_MEMBER, (False, False, 0)
     for voter in voters:
         known = progress.get(voter)
-        if known is not None and (known.is_active, known.match) > best_rank:
-            best, best_rank = voter, (known.is_active, known.match)
+        if known is None:
+            continue
+        # Nobody is active for a round trip after each quorum check.
+        rank = (known.is_active, known.is_active or known.was_active, known.match)
+        if rank > best_rank:
+            best, best_rank = voter, rank
     return best

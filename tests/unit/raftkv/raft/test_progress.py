@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from raftkv.raft.messages import Append
-from raftkv.raft.roles.progress import Progress, ProgressState
+from raftkv.raft.roles.progress import Progress, ProgressState, find_successor
 from raftkv.raft.settings import RaftSettings
-from raftkv.values import Entry, EntryKind, Index, Term
+from raftkv.values import Entry, EntryKind, Index, MemberId, Term
 
 
 def append(prev: int, count: int, size: int = 10, commit: int = 0) -> Append:
@@ -126,3 +126,11 @@ def test_who_gets_the_state_needs_what_follows_on_it() -> None:
     p = progress()
     p.become_snapshot(Index(50))
     assert p.needed_after == 50
+
+
+def test_a_dead_voter_is_no_successor_just_after_a_quorum_check() -> None:
+    dead, alive = progress(), progress()
+    dead.match = alive.match = 10
+    alive.was_active = True
+    known = {MemberId(2): dead, MemberId(3): alive}
+    assert find_successor(known, known) == 3

@@ -48,3 +48,28 @@ def test_revisions_of_a_history_that_was_given_up_decide_no_compaction(
     assert not proposed, "revision 500 of this history may be a few minutes old"
     look(31, Phase.PRIMARY, 700)
     assert proposed == [encode_compact(600, CommandKind.MEMBER_COMPACT)]
+
+
+def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both come once a second, so each comparison may find no follower heard since the check."""
+    chosen: list[int] = []
+    auth = SimpleNamespace(revision=0)
+    members = {i: SimpleNamespace(name=f"m{i}") for i in (1, 2, 3)}
+    host: Any = SimpleNamespace(
+        config=check(flags.read([], {})),
+        machine=SimpleNamespace(auth=auth, v2_auth=auth, scrub=(0, 0), standby=StandbyState()),
+        member_id=1,
+        leader_id=1,
+        membership=SimpleNamespace(members=members, voters=tuple(members)),
+        progress=lambda: {i: SimpleNamespace(is_active=False, was_active=i == 3) for i in (2, 3)},
+        peer_trouble=lambda _: "",
+        figures=SimpleNamespace(
+            log_syncs=[0.5] * 10, peer=lambda _: SimpleNamespace(appends=[0.001] * 10)
+        ),
+        transfer_leadership=lambda member, _: chosen.append(member),
+    )
+    chores = Chores(host)
+    for second in range(1, 30):
+        monkeypatch.setattr("time.monotonic_ns", lambda second=second: second * 10**9)
+        chores._leave_slow_disk()
+    assert chosen == [3]
