@@ -9,7 +9,7 @@ from urllib3 import HTTPResponse
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket
-from etcd_charm.workload.backups import encryption
+from etcd_charm.workload.backups import encryption, object_store
 from etcd_charm.workload.backups.download import FRUITLESS_TRIES, PIECE_BYTES, Download
 from etcd_charm.workload.backups.object_store import ObjectStore
 from tests.unit.etcd_charm.test_object_store import KEY, Answers, serving
@@ -92,3 +92,29 @@ def test_what_came_before_a_reset_or_a_silence_counts(error):
         return HTTPResponse(body, headers, preload_content=False)
 
     assert b"".join(Download(request).read_pieces()) == content
+
+
+ANSWER = (
+    b"HTTP/1.0 200 OK\r\nETag: a\r\nContent-Length: 4\r\nx-amz-meta-place: ab/11/12\r\n\r\ndata"
+)
+
+
+@pytest.mark.parametrize("is_proxied", [False, True])
+def test_an_answer_that_breaks_within_its_headers_is_asked_for_again(is_proxied, monkeypatch):
+    """The changes after a snapshot without a place would be deleted."""
+    sizes = []
+
+    class Breaking(Answers):
+        def do_GET(self):  # noqa: N802 - as `http.server` calls it
+            self.wfile.write(ANSWER[: sizes.pop() if sizes else None])
+
+        do_HEAD = do_GET  # noqa: N815 - the same
+
+    with serving(Breaking) as endpoint:
+        monkeypatch.setattr(object_store, "find_proxy", lambda _: endpoint if is_proxied else "")
+        store = ObjectStore(Bucket("backups", "a", "s", endpoint))
+        for size in range(ANSWER.index(b"data")):
+            sizes.append(size)
+            assert store.read_place("a.tar.gz") == "ab/11/12"
+            sizes.append(size)
+            assert dict(store.read_all(["segment"])) == {"segment": b"data"}

@@ -40,6 +40,7 @@ from etcd_charm.cluster.interfaces.buckets import (
 )
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.download import PIECE_BYTES, Download
+from etcd_charm.workload.backups.whole_headers import POOL_CLASSES
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcd_charm.workload.machine.http_proxy import find_proxy
 
@@ -392,6 +393,10 @@ class ObjectStore(SnapshotStore):
 
 class _Pool(urllib3.PoolManager):
     """Sends a body in pieces: a socket's timeout is for all that it is given at once."""
+
+    def __init__(self, *given: Any, **options: Any) -> None:
+        super().__init__(*given, **options)
+        self.pool_classes_by_scheme = POOL_CLASSES
 
     def urlopen(
         self, method: str, url: str, *given: Any, **options: Any
