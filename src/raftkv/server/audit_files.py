@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import gzip
+import math
 import os
 import re
 import stat
@@ -18,7 +19,13 @@ from etcdwire.data_classes import frozen
 from raftkv.api.audit.search import Range, count_dropped, find_changes
 
 PIECE_BYTES: Final = 8 << 20
-"""Looked through at a time, in some 50 ms."""
+"""Looked through for one answer: in some 50 ms, or ten times that if all lines have to be parsed."""
+PIECE_S: Final = 0.1
+"""A piece ends early after so long: the client has a time limit, and logins wait for this thread."""
+STEP_BYTES: Final = 1 << 20
+"""Between two looks at the clock."""
+BEHIND_END: Final = 1 << 62
+"""The offset once a file's end was seen. It may grow in each round trip: a search would never end."""
 READ_BYTES: Final = 64 << 10
 """What a damaged archive may keep of the bytes before the damage."""
 HEAD_BYTES: Final = 40
@@ -80,7 +87,13 @@ class _Unpacking:
 class AuditFiles:
     """Implements ``host.AuditSearch``. Files keep their number when they are renamed."""
 
-    def __init__(self, path: str, count_unwritten: Callable[[], int] = int) -> None:
+    def __init__(
+        self,
+        path: str,
+        count_unwritten: Callable[[], int] = int,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._clock = clock
         self._path = Path(path)
         self._count_unwritten = count_unwritten
         self._paused: dict[tuple[int, int], _Unpacking] = {}
@@ -118,17 +131,38 @@ class AuditFiles:
                 return Found([])
             place = 0
         number, path = files[place]
-        unpacking = None
+        found = Found([])
+        if offset != BEHIND_END:
+            found = self._search_file(number, path, offset, wanted, since_ms)
+        if found.next_file_id or place + 1 == len(files):
+            return found
+        return replace(found, next_file_id=files[place + 1][0])
+
+    def _search_file(
+        self, number: int, path: Path, offset: int, wanted: Range, since_ms: int
+    ) -> Found:
+        """One piece. Even the last names this file as the next: its lines may make older files needless."""
+        unpacking, until_s = None, self._clock() + PIECE_S
         if path.suffix == ".gz":
-            unpacking = self._paused.pop((number, offset), None) or _Unpacking()
-        text, is_damaged = _read_piece(path, offset, unpacking)
-        lines, dropped = find_changes(text, wanted), count_dropped(text, since_ms)
-        if text and not is_damaged:
-            if unpacking:
-                self._paused = {(number, offset + len(text)): unpacking}
-            return Found(lines, number, offset + len(text), dropped=dropped)
-        following = (files[place + 1][0], 0) if place + 1 < len(files) else (0, 0)
-        return Found(lines, *following, path.name if is_damaged else "", dropped)
+            unpacking = self._paused.pop((number, offset), None)
+            if unpacking is None and offset:  # to get there anew costs more than any piece
+                until_s = math.inf
+            unpacking = unpacking or _Unpacking()
+        lines: list[bytes] = []
+        dropped, at = 0, offset
+        while True:
+            text, is_damaged = _read_step(path, at, unpacking)
+            lines += find_changes(text, wanted)
+            dropped += count_dropped(text, since_ms)
+            at += len(text)
+            if is_damaged or at == offset:
+                return Found(lines, damaged=path.name if is_damaged else "", dropped=dropped)
+            if len(text) < STEP_BYTES:
+                return Found(lines, number, BEHIND_END, dropped=dropped)
+            if at - offset >= PIECE_BYTES or self._clock() >= until_s:
+                if unpacking:
+                    self._paused = {(number, at): unpacking}
+                return Found(lines, number, at, dropped=dropped)
 
     def _list(self, since_ms: int) -> list[tuple[int, Path]]:
         """Number and path of each file, the newest first."""
@@ -204,7 +238,7 @@ def _hash_head(path: Path) -> int:
     return 0
 
 
-def _read_piece(path: Path, offset: int, unpacking: _Unpacking | None) -> tuple[bytes, bool]:
+def _read_step(path: Path, offset: int, unpacking: _Unpacking | None) -> tuple[bytes, bool]:
     """Whole lines, and whether the file is an archive that cannot be read behind them."""
     if path.suffix in UNREAD_SUFFIXES:
         return b"", True
@@ -213,7 +247,7 @@ def _read_piece(path: Path, offset: int, unpacking: _Unpacking | None) -> tuple[
         with path.open("rb") as opened:
             file = unpacking.go_on_in(opened) if unpacking else opened
             file.seek(offset)
-            while len(pieces) * READ_BYTES < PIECE_BYTES and (piece := file.read(READ_BYTES)):
+            while len(pieces) * READ_BYTES < STEP_BYTES and (piece := file.read(READ_BYTES)):
                 pieces.append(piece)
             if pieces:
                 pieces.append(file.readline())

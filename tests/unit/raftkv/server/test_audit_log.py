@@ -120,6 +120,7 @@ def test_an_archive_is_unpacked_once(
 ) -> None:
     """Its beginning is destroyed after the first piece. Another search beside it only costs time."""
     monkeypatch.setattr(audit_files, "PIECE_BYTES", audit_files.READ_BYTES)
+    monkeypatch.setattr(audit_files, "STEP_BYTES", audit_files.READ_BYTES)
     lines = [b'{"method":"Put","key":"k","revision":%d}' % number for number in range(9000)]
     packed = gzip.compress(b"\n".join(lines) + b"\n")
     archive = tmp_path / "audit.log.2.gz"
@@ -209,3 +210,38 @@ def test_a_search_leaves_nothing_to_the_collector(tmp_path: Path) -> None:
         assert gc.collect() == 0
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_search_ends_although_the_log_grows_in_each_round_trip(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    """It has each earlier line once, wherever steps and pieces end."""
+    rng, log = random.Random(seed), tmp_path / "audit.log"
+    made = (b'{"revision":%d,"method":"Put","key":"k"}\n' % number for number in count(1000))
+    size = len(next(made))
+    for name, least in (("READ_BYTES", 1), ("STEP_BYTES", 2), ("PIECE_BYTES", 4)):
+        monkeypatch.setattr(audit_files, name, size * least + rng.choice((-1, 0, 1, 50)))
+    texts = [b"".join(next(made) for _ in range(rng.randint(1, 30))) for _ in range(3)]
+    log.write_bytes(texts[0])
+    (tmp_path / "audit.log.1").write_bytes(texts[1])
+    (tmp_path / "audit.log.2.gz").write_bytes(gzip.compress(texts[2]))
+    files = AuditFiles(str(log), clock=rng.random)
+    pieces = [files.search((b"k", b""), 0, 0, 0)]
+    while (last := pieces[-1]).next_file_id:
+        assert len(pieces) < 100
+        with log.open("ab") as file:
+            file.write(b'{"method":"Put","key":"other"}\n')
+        pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
+    assert sorted(line for piece in pieces for line in piece.lines) == b"".join(texts).split()
+
+
+def test_a_piece_that_takes_long_ends_early(tmp_path: Path) -> None:
+    log = tmp_path / "audit.log"
+    log.write_bytes((b" " * 1023 + b"\n") * 3000)
+    slow, fast = (
+        AuditFiles(str(log), clock=count(0, step_s).__next__).search((b"k", b""), 0, 0, 0)
+        for step_s in (1, 0)
+    )
+    assert slow.next_offset == audit_files.STEP_BYTES + 1024
+    assert fast.next_offset == audit_files.BEHIND_END
