@@ -53,3 +53,14 @@ def read_range(fields: Mapping[str, Any]) -> tuple[bytes, bytes]:
         return str(fields.get(name, "")).encode("utf-8", "surrogateescape")
 
     return read("key"), read("range_end")
+
+
+def has_overlap(one: tuple[bytes, bytes], other: tuple[bytes, bytes]) -> bool:
+    """Whether a key may be in both."""
+    return _begins_before_end(one[0], other) and _begins_before_end(other[0], one)
+
+
+def _begins_before_end(key: bytes, one: tuple[bytes, bytes]) -> bool:
+    """An empty end is one key alone, a zero byte none at all."""
+    start, end = one
+    return end == b"\0" or (key < end if end else key <= start)

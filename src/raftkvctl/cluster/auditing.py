@@ -16,7 +16,13 @@ from typing import Any, Final
 
 from etcdwire.errors import Code
 from etcdwire.key_ranges import prefix_end
-from etcdwire.own_services.audit import AUDIT_PATH, AuditRequest, AuditResponse, read_range
+from etcdwire.own_services.audit import (
+    AUDIT_PATH,
+    AuditRequest,
+    AuditResponse,
+    has_overlap,
+    read_range,
+)
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.times import parse_time, read_time
 from raftkvctl import printing
@@ -35,7 +41,8 @@ SKEW_MS: Final = 1000
 """A smaller difference of clocks may be that of the ways to the members."""
 HEADS: Final = ("TIME (UTC)", "USER", "FROM", "REQUEST", "KEYS", "RESULT")
 NAMED_MAX: Final = 3
-"""Changes of one transaction that a line names."""
+"""Changes of one transaction that a line names; of more, first those that were asked for."""
+NOT_FOUND: Final = "No change of it was found in the logs that the members still have. Rotation deletes old lines."
 THROUGH_PROXY: Final = (
     "A gRPC proxy leads to the log of one member only, so changes may be missing: name a member "
     "in --endpoints"
@@ -77,11 +84,11 @@ def _audit(options: Options, arguments: argparse.Namespace) -> int:
     if options.output == "json":
         printing.print_plain(records)
     elif records:
-        _print(records)
+        _print(records, (wanted.key, end))
     for line in (*_describe_clocks(clocks), *missing):
         print(line, file=sys.stderr)
     if not records and not missing:
-        print("No member has logged a change of it.", file=sys.stderr)
+        print(NOT_FOUND, file=sys.stderr)
     return EXIT_ERROR if missing else 0
 
 
@@ -196,16 +203,18 @@ def _read(client: Client, wanted: AuditRequest, *, skips: bool) -> Iterator[Audi
                 request.since_ms = max(wanted.since_ms, parse_time(times[-1]) * 1000 - COARSE_MS)
 
 
-def _print(records: list[dict[str, Any]]) -> None:
-    rows = [HEADS, *map(_row, records)]
+def _print(records: list[dict[str, Any]], wanted: tuple[bytes, bytes]) -> None:
+    rows = [HEADS, *(_row(record, wanted) for record in records)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         print("  ".join(map(str.ljust, row, widths)).rstrip())
 
 
-def _row(record: dict[str, Any]) -> tuple[str, ...]:
+def _row(record: dict[str, Any], wanted: tuple[bytes, bytes]) -> tuple[str, ...]:
     """One line of the table. Keys are quoted: they may hold anything."""
     changes = record.get("changes", [record] if "key" in record or "key_base64" in record else [])
+    if len(changes) > NAMED_MAX:
+        changes = sorted(changes, key=lambda change: not has_overlap(read_range(change), wanted))
     named = [_keys_text(change) for change in changes[:NAMED_MAX]]
     if len(changes) > NAMED_MAX:
         named.append(f"and {len(changes) - NAMED_MAX} more")

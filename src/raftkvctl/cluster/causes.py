@@ -28,7 +28,8 @@ STOPPED: Final = Cause(
 DATABASE_FULL: Final = Cause(
     -1,
     "the quota of the database was reached (alarm NOSPACE)",
-    "see raftkvctl usage for what fills it; delete that, compact and defragment, or raise the quota",
+    "see raftkvctl usage for what fills it (it leaves out keys of version 2); delete that, compact "
+    "and defragment, or raise the quota",
     is_shared=True,
 )
 CORRUPT: Final = Cause(
@@ -73,7 +74,7 @@ DISK_FULL: Final = Cause(
 NO_FILES: Final = Cause(
     2,
     "{member} could not open more files, so new connections waited or were refused",
-    "raise its limit (LimitNOFILE= of the service), or see raftkvctl top for who connects so often",
+    "raise its limit (LimitNOFILE= of the service), or run ss -tn on its machine to see who connects",
 )
 MEMORY: Final = Cause(
     3,
@@ -123,7 +124,7 @@ WATCHES: Final = Cause(
 CONNECTIONS: Final = Cause(
     9,
     "clients opened very many connections to {member}",
-    "let them keep their connections; see raftkvctl top for who it is",
+    "let them keep their connections; run ss -tan on the machine of {member} to see who it is",
 )
 CLIENTS: Final = Cause(
     10,

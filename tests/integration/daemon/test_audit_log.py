@@ -388,7 +388,7 @@ def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:
         ]
         last = json.loads(ask("app/", "--prefix", "--limit=1", "-w", "json").stdout)
         assert [(one["method"], one["member"]) for one in last] == [("DeleteRange", "m2")]
-        assert ask("nobody").stderr == "No member has logged a change of it.\n"
+        assert "in the logs that the members still have" in ask("nobody").stderr
         archive = tmp_path / "logs-m2" / f"{log}.1.gz"
         whole = archive.read_bytes()
         archive.write_bytes(whole[:-10])

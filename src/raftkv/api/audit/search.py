@@ -10,7 +10,7 @@ from json.encoder import encode_basestring
 from typing import Any, Final
 
 from etcdwire.key_ranges import prefix_end
-from etcdwire.own_services.audit import read_range
+from etcdwire.own_services.audit import has_overlap, read_range
 from raftkv.api.v2.keys import PREFIX
 
 _MANY_KEYS: Final = (b'"range_end', b"_base64", PREFIX.encode())
@@ -55,7 +55,7 @@ def _tells_of(line: bytes, wanted: Range) -> bool:
     forms = [wanted]
     if as_text != wanted[0] and PREFIX in str(record.get("method", "")):
         forms.append((as_text, prefix_end(as_text) if wanted[1] else b""))
-    return any(_overlap(one, form) for one in _changed(record) for form in forms)
+    return any(has_overlap(one, form) for one in _changed(record) for form in forms)
 
 
 def _changed(record: Mapping[str, Any]) -> Iterator[Range]:
@@ -73,13 +73,3 @@ def _changed(record: Mapping[str, Any]) -> Iterator[Range]:
             yield key + b"/0", key + b"/:"
         elif verb != "PUT":  # one that ended with its keys
             yield key + b"/", key + b"0"
-
-
-def _overlap(one: Range, other: Range) -> bool:
-    return _begins_before_end(one[0], other) and _begins_before_end(other[0], one)
-
-
-def _begins_before_end(key: bytes, one: Range) -> bool:
-    """An empty end is one key alone, a zero byte none at all."""
-    start, end = one
-    return end == b"\0" or (key < end if end else key <= start)
