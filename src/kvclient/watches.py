@@ -89,8 +89,8 @@ class Cursor:
         self._is_exact = is_exact
         """Whether the next request begins at the next revision itself."""
 
-    def request(self) -> bytes:
-        """The message that opens the watch."""
+    def request(self, endpoint: str | None = None) -> bytes:  # noqa: ARG002 - for subclasses
+        """The message that opens the watch at an endpoint."""
         self._fragments.clear()
         start = self.next_revision
         self._wanted.start_revision = max(start - 1, 1) if start and not self._is_exact else start
@@ -294,7 +294,7 @@ class Watch:
         try:
             self._stream_id, stream = connection.open(
                 WATCH_PATH,
-                self.cursor.request(),
+                self.cursor.request(connection.endpoint),
                 end=False,
                 timeout_s=self._client.timeout_s,
                 metadata=(*self._metadata, *NEEDS_LEADER),

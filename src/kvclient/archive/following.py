@@ -95,10 +95,10 @@ class RowCursor(Cursor):
         self._newest = collector.newest
         self.demand_cluster = collector.demand_cluster
 
-    def request(self) -> bytes:
+    def request(self, endpoint: str | None = None) -> bytes:
         """The message that opens the watch, each time at whoever has one of the addresses now."""
         self._is_new_stream = True
-        return super().request()
+        return super().request(endpoint)
 
     def can_begin_there(self, error: CompactedError, version: str) -> bool:  # noqa: ARG002 - see ``Cursor``
         """Never: whatever its version, a server may have that revision from an older etcd, as a standby
@@ -186,10 +186,11 @@ class _CheckedCursor(RowCursor):
         super().__init__(collector)
         self._client = client
 
-    def request(self) -> bytes:
-        self.is_proxied, self._is_checked = is_proxy(self._client), False
+    def request(self, endpoint: str | None = None) -> bytes:
+        self.is_proxied = is_proxy(self._client, endpoint, self._client.share_s)
+        self._is_checked = False
         self._wanted.range_end = draw_range_end() if self.is_proxied else ALL_KEYS
-        return super().request()
+        return super().request(endpoint)
 
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
         if not self._is_checked:

@@ -65,10 +65,10 @@ class _UnmergedCursor(Cursor):
         self._client, self._end = client, end
         self._prefix = b"" if end == b"\0" else key
 
-    def request(self) -> bytes:
-        is_proxied = is_proxy(self._client)
+    def request(self, endpoint: str | None = None) -> bytes:
+        is_proxied = is_proxy(self._client, endpoint, self._client.share_s)
         self._wanted.range_end = draw_range_end(self._prefix) if is_proxied else self._end
-        return super().request()
+        return super().request(endpoint)
 
 
 def watch_unmerged(client: Client, key: bytes, end: bytes, start_revision: int) -> Watch:
@@ -78,9 +78,15 @@ def watch_unmerged(client: Client, key: bytes, end: bytes, start_revision: int) 
     return watch
 
 
-def is_proxy(client: Client, endpoint: str | None = None) -> bool:
-    """A proxy lists itself as a member, without an ID."""
-    answer = client.call(_MEMBERS, m.MemberListRequest(), m.MemberListResponse, endpoint=endpoint)
+def is_proxy(client: Client, endpoint: str | None = None, timeout_s: float | None = None) -> bool:
+    """A proxy lists itself as a member, without an ID. Without ``endpoint`` any may answer."""
+    answer = client.call(
+        _MEMBERS,
+        m.MemberListRequest(),
+        m.MemberListResponse,
+        endpoint=endpoint,
+        timeout_s=timeout_s,
+    )
     return not all(member.ID for member in answer.members)
 
 

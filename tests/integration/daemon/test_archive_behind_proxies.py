@@ -10,13 +10,15 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from kvclient import KvClientError
+from kvclient import Client, KvClientError
 from kvclient.archive.chain import find_end
+from kvclient.archive.collector import Collector
 from kvclient.archive.folder import list_spans
-from kvclient.archive.following import NAMESPACE, look_at
+from kvclient.archive.following import NAMESPACE, _CheckedCursor, look_at
 from kvclient.archive.proxies import watch_unmerged
 from raftkvctl.__main__ import run
 from raftkvctl.options import UsageError
@@ -92,11 +94,26 @@ def test_nothing_is_skipped_beside_another_watch_of_all_keys(site: Site) -> None
             assert [event.kv and event.kv.mod_revision for event in changes] == revisions
 
 
+class FailingOver(Client):
+    """Its calls go to the first endpoint, as when its idle connections to the others are dead."""
+
+    def call(self, *given: Any, endpoint: str | None = None, **options: Any) -> Any:
+        return super().call(*given, endpoint=endpoint or self.endpoints[0], **options)
+
+
+def test_an_archiver_asks_the_endpoint_of_its_watch_whether_it_is_a_proxy(site: Site) -> None:
+    with site.run_proxy(), FailingOver([*site.cluster.endpoints, *site.urls]) as client:
+        cursor = _CheckedCursor(Collector(2), client)
+        for endpoint in client.endpoints:
+            cursor.request(endpoint)
+            assert cursor.is_proxied == (endpoint in site.urls)
+
+
 def test_a_watch_that_moves_from_a_member_to_the_proxy_skips_nothing(site: Site) -> None:
     with (
         site.run_proxy(),
         site.cluster.client(site.urls) as proxied,
-        site.cluster.client([*site.cluster.endpoints, *site.urls]) as client,
+        FailingOver([*site.cluster.endpoints, *site.urls]) as client,
     ):
         revisions = [proxied.put("a/1", "") for _ in range(1100)]
         watch = watch_unmerged(client, b"a/", b"a0", revisions[0])

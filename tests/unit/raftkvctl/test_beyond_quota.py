@@ -17,6 +17,7 @@ class FullBehindProxy:
     """A client of a proxy with a namespace."""
 
     is_full = True
+    share_s = 1.0
 
     def call(self, _path, _request, kind, **_):
         if kind is m.TxnResponse and self.is_full:
