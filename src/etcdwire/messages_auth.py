@@ -21,6 +21,11 @@ class PermissionType(enum.IntEnum):
     WRITE = 1
     READWRITE = 2
 
+    @classmethod
+    def name_of(cls, number: int) -> str:
+        """Members accept other numbers too. Those are called by their digits."""
+        return next((kind.name for kind in cls if kind == number), str(number))
+
 
 ENUMS["PermissionType"] = PermissionType
 

@@ -18,7 +18,7 @@ from etcdwire.messages_auth import (
     AuthUserListResponse,
     PermissionType,
 )
-from etcdwire.protobuf import ENUMS, Kind, Message, encode
+from etcdwire.protobuf import Kind, Message, encode
 from raftkvctl.options import Options, UsageError
 
 FORMATS: Final = ("simple", "json", "fields", "protobuf", "table")
@@ -129,19 +129,19 @@ def to_plain(message: Message) -> dict[str, Any]:
         if not value:
             continue
         if field.repeated:
-            out[field.name] = [_plain(field.kind, field.type_name, item) for item in value]
+            out[field.name] = [_plain(field.kind, item) for item in value]
         else:
-            out[field.name] = _plain(field.kind, field.type_name, value)
+            out[field.name] = _plain(field.kind, value)
     return out
 
 
-def _plain(kind: Kind, type_name: str, value: Any) -> Any:
+def _plain(kind: Kind, value: Any) -> Any:
     if kind is Kind.MESSAGE:
         return _plain_operation(value) if isinstance(value, m.ResponseOp) else to_plain(value)
     if kind is Kind.BYTES:
         return base64.b64encode(value).decode("ascii")
     if kind is Kind.ENUM:
-        return int(ENUMS[type_name](value)) if isinstance(value, int) else value
+        return int(value) if isinstance(value, int) else value
     return value
 
 
@@ -216,7 +216,7 @@ def print_fields(message: Message, *, use_hex: bool = False) -> None:
             _print_member_fields(member, use_hex=use_hex)
     elif isinstance(message, AuthRoleGetResponse):
         for permission in message.perm:
-            print(f'"PermType" :  {PermissionType(permission.permType).name}')
+            print(f'"PermType" :  {PermissionType.name_of(permission.permType)}')
             print(f'"Key" : {quoted(permission.key)}')
             print(f'"RangeEnd" : {quoted(permission.range_end)}')
     elif isinstance(message, AuthRoleListResponse):

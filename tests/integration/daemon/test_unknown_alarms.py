@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from etcdwire import messages as m
+from etcdwire import messages_auth as ma
+from raftkvctl import printing
 from raftkvctl.__main__ import run
 from tests.kit.servers import PATIENT_S, Cluster
 
@@ -18,6 +20,7 @@ def test_it_is_shown_and_ended(tmp_path: Path, capsys: pytest.CaptureFixture[str
         for command, code, text in (
             ("alarm list", 0, "alarm:7"),
             ("alarm list -w fields", 0, '"AlarmType" : 7'),
+            ("alarm list -w json", 0, '"alarm":7'),
             ("endpoint health", 1, "Active Alarm(s): UNKNOWN"),
         ):
             assert run(["--endpoints", url, *command.split()]) == code
@@ -26,3 +29,8 @@ def test_it_is_shown_and_ended(tmp_path: Path, capsys: pytest.CaptureFixture[str
             assert json.load(answer)["alarms"] == [{"member": "1", "type": "7"}]
         assert [one.kind for one in client.alarm_disarm()] == ["7"]
         assert not client.alarm_list()
+
+
+def test_so_is_a_permission_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    printing.print_fields(ma.AuthRoleGetResponse(m.ResponseHeader(), [ma.Permission(7, b"a")]))
+    assert '"PermType" :  7' in capsys.readouterr().out
