@@ -451,7 +451,8 @@ def _alarm(request: AuditedRequest) -> Described:
     if asked.action == m.AlarmAction.GET:
         return (), None
     action = _ALARM_ACTIONS.get(asked.action, str(asked.action))
-    return (), {"action": action, "member": f"{asked.memberID:x}"}
+    kind = m.AlarmType.name_of(asked.alarm)
+    return (), {"action": action, "alarm": kind, "member": f"{asked.memberID:x}"}
 
 
 def _named(message_type: type[Message], **names: str) -> Callable[[AuditedRequest], Described]:
@@ -484,7 +485,8 @@ def _member(message_type: type[Message]) -> Callable[[AuditedRequest], Described
 def _grant_permission(request: AuditedRequest) -> Described:
     asked = decode(ma.AuthRoleGrantPermissionRequest, request.message)
     perm = asked.perm or ma.Permission()
-    return (), {"role": asked.name, **_key_fields(perm.key, perm.range_end)}
+    kind = ma.PermissionType.name_of(perm.permType)
+    return (), {"role": asked.name, "permission": kind, **_key_fields(perm.key, perm.range_end)}
 
 
 def _revoke_permission(request: AuditedRequest) -> Described:

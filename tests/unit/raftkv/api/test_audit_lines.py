@@ -391,3 +391,14 @@ def test_no_write_of_a_transaction_is_left_out() -> None:
     request.answer = encode(member.must("Txn", asked, m.TxnResponse))
     (line,) = [json.loads(AuditLines(AuditFilter()).line(request))]
     assert [change["key"] for change in line["changes"]] == [f"k{number}" for number in range(100)]
+
+
+@pytest.mark.parametrize(("number", "names"), [(1, ("NOSPACE", "WRITE")), (7, ("7", "7"))])
+def test_alarms_and_permissions_have_their_kind(
+    host: OneMember, number: int, names: tuple
+) -> None:
+    grant = {"name": "r", "perm": {"permType": number, "key": "YQ=="}}
+    call(host, "/v3/maintenance/alarm", json.dumps({"action": 2, "alarm": number}))
+    call(host, "/v3/auth/role/grant", json.dumps(grant))
+    ended, granted = host.audit.lines()
+    assert (ended["alarm"], granted["permission"]) == names
