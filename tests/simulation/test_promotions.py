@@ -104,6 +104,8 @@ class Cluster(OneMember):
     def ask(self, path: bytes, request: Message, response: type[R]) -> R:
         before = {kind for _, kind in self.machine.alarms.active}
         answer = self.call_bytes(METHODS[path], encode(request), Caller())
+        while path.endswith(b"/HashKV") and answer.body is None and answer.error is None:
+            self.later.pop(0)()
         after = {kind for _, kind in self.machine.alarms.active}
         if after != before:
             self.obeyed = after - before
@@ -113,6 +115,7 @@ class Cluster(OneMember):
         found = decode(response, answer.body)
         if isinstance(found, m.StatusResponse) and self.is_old_etcd:
             found.version = "3.4.23"
+            found.dbSizeInUse = 1 << 30  # so no comparison finds the deletions that it withholds
         return found
 
     def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
@@ -295,6 +298,14 @@ class PrimarySource(Source):
 
     def find_compacted(self, known: int) -> int:
         return max(known, cast(PrimaryClient, self.client).world.compacted)
+
+    def list_leases(self, read: m.ResponseHeader) -> list[int]:
+        world = cast(PrimaryClient, self.client).world
+        before = dict(world.primary.machine.lessor.leases)
+        listed, after = super().list_leases(read), world.primary.machine.lessor.leases
+        lasting = {lease_id for lease_id in before if after.get(lease_id) is before[lease_id]}
+        assert lasting.issubset(listed), "the standby would end a lease that lives"
+        return listed
 
     def save_snapshot(self, path: Path, is_over: Callable[[], bool]) -> None:
         """See ``World.read_users``."""
@@ -798,6 +809,27 @@ def test_a_standby_takes_over_from_a_distant_primary(
     world.is_quiet, world.is_etcd, world.round_trip_s = True, is_etcd, 2 * switch.READY_S
     world.standbys[1].promote()
     assert world.standbys[1].phase == Phase.PRIMARY
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+def test_a_primary_that_was_replaced_without_a_break_is_copied_first(
+    clocks: Callable[[World], None], *, is_etcd: bool
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, is_etcd
+    standby = world.standbys[1]
+    world.primary.must("Put", m.PutRequest(b"k", b"old"), m.PutResponse)
+    standby.follow()
+    world.primary = Cluster(1, world.chance)
+    world.primary.must("Put", m.PutRequest(b"k", b"new"), m.PutResponse)
+    world.expected[b"k"] = b"new"
+    standby.promote()
+    assert len(world.primary.log) == 1, "it was stopped"
+    standby.follow()
+    standby.promote()
+    world.settle()
+    assert world.promotions
 
 
 @pytest.mark.parametrize("is_proxied_first", [False, True])

@@ -139,8 +139,9 @@ def emptied_twin(primary: Cluster, folder: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+@pytest.mark.parametrize("has_break", [True, False])
 def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
-    engine: str, tmp_path: Path
+    engine: str, tmp_path: Path, *, has_break: bool
 ) -> None:
     """It happens in the place of the promotion's first call, and the last change is the same."""
     (tmp_path / "standby").mkdir()
@@ -158,7 +159,10 @@ def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
             one.put("a", value)
             one.put("heartbeat", "2")
         wait_for(lambda: standby_command(standby, "promote", "--dry-run") == 0, 60, "it follows")
-        board.switch(twin.endpoints[0], lambda data: data.startswith(b"PRI * HTTP/2"))
+        if has_break:
+            board.switch(twin.endpoints[0], lambda data: data.startswith(b"PRI * HTTP/2"))
+        else:
+            board.balance(twin.endpoints[0])
         wait_for(lambda: standby_command(standby, "promote") == 0, 60, "it takes over")
         assert client.get("a") == b"new"
 

@@ -122,13 +122,14 @@ class Comparison(threading.Thread):
 
     def run(self) -> None:
         """Compare, once the last revision has shown no difference."""
+        histories = Histories(self._host, self._source, self._is_over.is_set)
         pause_s, took_s = PAUSE_S, 0.0
         while not self._is_over.wait(max(pause_s, REST_FACTOR * took_s)):
             began_s = time.monotonic()
             if began_s < self._progress.compared_at_s:
                 continue
             try:
-                difference = self._compare()
+                difference = histories.find_difference(HASH_TIMEOUT_S)
             except (KvClientError, NotAppliedError, OSError) as error:
                 _LOG.debug("comparing with the primary: %s", error)
                 self._source.recover(error)
@@ -141,11 +142,20 @@ class Comparison(threading.Thread):
             break
         self._source.client.close()
 
-    def _compare(self) -> str:
+
+class Histories:
+    """The standby's rows and the primary's."""
+
+    def __init__(self, host: LoopHost, source: Source, is_over: Callable[[], bool]) -> None:
+        self._host = host
+        self._source = source
+        self._is_over = is_over
+
+    def find_difference(self, hash_timeout_s: float) -> str:
         """What shows that the primary has another history.
 
         Raises:
-            NotAppliedError: both have not the same compaction at the moment.
+            NotAppliedError: both have not the same compaction at the moment, or ``is_over`` said so.
         """
         source, host = self._source, self._host
         compacted = max(ask_loop(host, lambda: host.machine.kv.compact_revision), 0)
@@ -157,7 +167,7 @@ class Comparison(threading.Thread):
             raise NotAppliedError("a compaction is not here yet")
         ours = self._hash_here()
         request = m.HashKVRequest(ours.revision)
-        theirs = source.client.call(_HASH, request, m.HashKVResponse, timeout_s=HASH_TIMEOUT_S)
+        theirs = source.client.call(_HASH, request, m.HashKVResponse, timeout_s=hash_timeout_s)
         if max(theirs.compact_revision, 0) != max(ours.compact_revision, 0):
             raise NotAppliedError("a compaction came between")
         if theirs.hash == ours.value:
@@ -196,7 +206,7 @@ class Comparison(threading.Thread):
         key = _ALL
         while True:
             page = ask_loop(self._host, partial(read_page, key))
-            if page is None or self._is_over.is_set():
+            if page is None or self._is_over():
                 raise NotAppliedError("the rows here have changed, or it was stopped")
             found, rows = page
             if not found:
@@ -216,6 +226,6 @@ class Comparison(threading.Thread):
                 return None
 
         while not (is_done := ask_loop(host, step)):
-            if is_done is None or self._is_over.is_set():
+            if is_done is None or self._is_over():
                 raise NotAppliedError("the rows here have changed, or it was stopped")
         return work

@@ -264,8 +264,7 @@ class Lookout(threading.Thread):
             return False
         ours = count_keys_here(self._host, revision)
         if ours != theirs or has_created_twice(self._host, here.compact_revision, revision):
-            self._progress.differences = {here.number: MISSED.format(revision)}
-            self._progress.end_changes()
+            self._progress.ask_for_copy(here.number, MISSED.format(revision))
             raise NotAppliedError(MISSED.format(revision))
         return True
 

@@ -91,6 +91,11 @@ class Progress:
         is_lasting = self._neglect and now_s - self._neglected_at_s > NEGLECT_S
         return NEGLECTED.format(self._neglect) if is_lasting else ""
 
+    def ask_for_copy(self, number: int, difference: str) -> None:
+        """The copy with this number differs from the primary: no promotion works until the next one."""
+        self.differences, self.error = {number: difference}, difference
+        self.end_changes()
+
     def note_rest(self, asked_at_s: float, problem: str) -> None:
         """Why users, leases and compactions could not be brought; empty if they were."""
         if not self._neglect:

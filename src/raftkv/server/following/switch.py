@@ -28,6 +28,7 @@ from raftkv.replica.state.standby import (
     encode_standby,
     read_description,
 )
+from raftkv.server.following.comparison import Histories
 from raftkv.server.following.etcd_stop import KIND, StoppedEtcd, is_mark_of, make_mark
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
@@ -46,6 +47,8 @@ from raftkv.server.following.status import Progress
 CATCH_UP_S: Final = 15.0
 """Less than a primary waits before it goes on by itself."""
 COMPARISON_S: Final = 10.0
+OWN_COMPARISON_S: Final = 3.0
+"""Each attempt spends up to so long on it: the whole of a large store would take minutes."""
 READY_S: Final = 0.5
 """The primary is stopped once a revision that it has named is here so soon after its answer."""
 LOOK_EVERY_S: Final = 0.005
@@ -235,9 +238,32 @@ class Switch(threading.Thread):
             self._demand_primary()
         elif status.phase in ("copying", "following"):
             raise NotAppliedError(CHAINED.format(status.other))
+        self._demand_same_history()
         self._draw_level()
         self._await_comparison()  # the calls above outlast a break
         self._demand_disks()  # what has arrived meanwhile may have filled them
+
+    def _demand_same_history(self) -> None:
+        """Compare with who will get the stop, as far as that is quickly done.
+
+        No break tells of a primary that was replaced while the connection for changes hangs, or while a
+        load balancer keeps that with the former one.
+
+        Raises:
+            NotAppliedError: it has another history; a new copy follows.
+        """
+        deadline = time.monotonic() + OWN_COMPARISON_S
+        histories = Histories(
+            self._host, self._lookout.source, lambda: time.monotonic() > deadline
+        )
+        try:
+            difference = histories.find_difference(OWN_COMPARISON_S)
+        except (KvClientError, NotAppliedError) as error:
+            _LOG.debug("comparing with the primary: %s", error)
+            return
+        if difference:
+            self._progress.ask_for_copy(self._number, difference)
+            raise NotAppliedError(f"{difference}: see `standby status`")
 
     def _demand_primary(self) -> None:
         """What seems an etcd may be a raftkvd behind etcd's proxy, which takes alarms in any part.
