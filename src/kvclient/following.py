@@ -23,12 +23,15 @@ if TYPE_CHECKING:
     from kvclient.client import Client
 
 _RANGE: Final = b"/etcdserverpb.KV/Range"
+_TWICE_BYTES_MAX: Final = 200_000
+"""Such a key fits twice into the 512 KiB that a server takes beyond any ``--max-request-bytes``."""
 
 
 def where_now(key: bytes) -> m.RangeRequest:
     """Asks for the revision that the cluster has reached, as who may watch a key may do."""
     # A range: etcd's proxy with a leasing prefix caches single keys, and their headers.
-    return m.RangeRequest(key, key + b"\0", count_only=True)
+    end = key + b"\0" if len(key) <= _TWICE_BYTES_MAX else b""
+    return m.RangeRequest(key, end, count_only=True)
 
 
 def revision_after(answer: m.RangeResponse) -> int:

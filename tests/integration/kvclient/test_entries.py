@@ -66,6 +66,13 @@ def test_a_watch_begins_when_it_is_made_and_ends_with_its_time(cluster: Cluster)
         assert [change.value for change in changes] == [b"1", b"2"]
 
 
+def test_a_key_that_fits_into_a_request_only_once_is_watched(cluster: Cluster) -> None:
+    key = b"k" * 1_100_000
+    with cluster.client() as client, client.watch_key(key, timeout_s=30) as changes:
+        revision = client.put(key, "")
+        assert next(changes).revision == revision
+
+
 def test_a_time_that_is_never_over_is_refused(cluster: Cluster) -> None:
     with cluster.client() as client, pytest.raises(ValueError, match="not nan"):
         client.watch_key("now", timeout_s=math.nan)
