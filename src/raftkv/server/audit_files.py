@@ -10,6 +10,7 @@ import re
 import stat
 import time
 import zlib
+from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -32,6 +33,8 @@ HEAD_BYTES: Final = 40
 """Have the time of the first line, and no line is shorter."""
 BEGIN_BYTES: Final = 4096
 """Have a time, also behind what a power cut has left."""
+PAUSED_MAX: Final = 8
+"""Searches of archives that keep their place; with more, each piece is unpacked from the start."""
 TRIES: Final = 3
 """For one piece, while files get other names."""
 UNREAD_SUFFIXES: Final = (".xz", ".bz2", ".zst", ".lz4", ".lzma", ".lzo", ".zip", ".Z")
@@ -96,8 +99,8 @@ class AuditFiles:
         self._clock = clock
         self._path = Path(path)
         self._count_unwritten = count_unwritten
-        self._paused: dict[tuple[int, int], _Unpacking] = {}
-        """The last one, by the place of the next piece."""
+        self._paused: deque[tuple[tuple[int, int], _Unpacking]] = deque(maxlen=PAUSED_MAX)
+        """The last ones, each with the place of the next piece."""
 
     def search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> Found:
         """Look through one piece: of the newest file, or where the last one ended.
@@ -144,7 +147,7 @@ class AuditFiles:
         """One piece. Even the last names this file as the next: its lines may make older files needless."""
         unpacking, until_s = None, self._clock() + PIECE_S
         if path.suffix == ".gz":
-            unpacking = self._paused.pop((number, offset), None)
+            unpacking = self._resume((number, offset))
             if unpacking is None and offset:  # to get there anew costs more than any piece
                 until_s = math.inf
             unpacking = unpacking or _Unpacking()
@@ -161,8 +164,15 @@ class AuditFiles:
                 return Found(lines, number, BEHIND_END, dropped=dropped)
             if at - offset >= PIECE_BYTES or self._clock() >= until_s:
                 if unpacking:
-                    self._paused = {(number, at): unpacking}
+                    self._paused.append(((number, at), unpacking))
                 return Found(lines, number, at, dropped=dropped)
+
+    def _resume(self, place: tuple[int, int]) -> _Unpacking | None:
+        for one in reversed(self._paused):
+            if one[0] == place:
+                self._paused.remove(one)
+                return one[1]
+        return None
 
     def _list(self, since_ms: int) -> list[tuple[int, Path]]:
         """Number and path of each file, the newest first."""

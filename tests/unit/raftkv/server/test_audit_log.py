@@ -114,11 +114,11 @@ def test_changes_of_version_2_are_found_whatever_their_bytes(tmp_path: Path) -> 
         assert files.search(wanted, 0, 0, 0).lines == [put]
 
 
-@pytest.mark.parametrize("is_alone", [True, False])
+@pytest.mark.parametrize("others", [0, 1, audit_files.PAUSED_MAX])
 def test_an_archive_is_unpacked_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_alone: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, others: int
 ) -> None:
-    """Its beginning is destroyed after the first piece. Another search beside it only costs time."""
+    """Its beginning is destroyed after the first piece. Many searches beside it only cost time."""
     monkeypatch.setattr(audit_files, "PIECE_BYTES", audit_files.READ_BYTES)
     monkeypatch.setattr(audit_files, "STEP_BYTES", audit_files.READ_BYTES)
     lines = [b'{"method":"Put","key":"k","revision":%d}' % number for number in range(9000)]
@@ -127,11 +127,12 @@ def test_an_archive_is_unpacked_once(
     archive.write_bytes(packed)
     files = AuditFiles(str(tmp_path / "audit.log"))
     pieces = [files.search((b"k", b""), 0, 0, 0)]
-    if is_alone:
-        archive.write_bytes(packed[:50] + bytes(50) + packed[100:])
     while (last := pieces[-1]).next_file_id:
-        if not is_alone:
+        archive.write_bytes(packed)
+        for _ in range(others):
             files.search((b"k", b""), 0, 0, 0)
+        if others < audit_files.PAUSED_MAX:
+            archive.write_bytes(packed[:50] + bytes(50) + packed[100:])
         pieces.append(files.search((b"k", b""), 0, last.next_file_id, last.next_offset))
     assert len(pieces) > 3
     assert [line for piece in pieces for line in piece.lines] == lines
