@@ -44,7 +44,12 @@ from raftkv.server.following import calls, etcd_stop, lookout, switch
 from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.part import HAND_OVER_S, Following
-from raftkv.server.following.proposals import NotAppliedError, Proposals, list_client_urls
+from raftkv.server.following.proposals import (
+    DISK_FULL,
+    NotAppliedError,
+    Proposals,
+    list_client_urls,
+)
 from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
@@ -830,6 +835,35 @@ def test_a_primary_that_was_replaced_without_a_break_is_copied_first(
     standby.promote()
     world.settle()
     assert world.promotions
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+@pytest.mark.parametrize("effect", ["none yet", "changes stop", "another leader"])
+def test_a_disk_that_fills_in_the_pause_lets_the_primary_go_on_at_once(
+    effect: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, is_etcd: bool
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, is_etcd
+    standby, began_s = world.standbys[1], world.now_s
+
+    def fill(_: Standby) -> None:
+        if standby.progress.is_switching and not standby.room.full:
+            standby.room, standby.cluster.is_disk_full = Room(("m",), has_quorum=False), True
+            if effect != "none yet":
+                world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
+            if effect == "changes stop":
+                standby.progress.error = DISK_FULL
+            elif effect == "another leader":
+                standby.start()
+
+    heard: list[str] = []
+    monkeypatch.setattr(world, "happen", fill)
+    monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
+    standby.promote()
+    assert re.search("free space|another member leads", heard[0])
+    assert world.takes_writes(world.primary)
+    assert world.now_s - began_s < 1
 
 
 @pytest.mark.parametrize("is_proxied_first", [False, True])

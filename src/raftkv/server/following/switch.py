@@ -32,9 +32,11 @@ from raftkv.server.following.comparison import Histories
 from raftkv.server.following.etcd_stop import KIND, StoppedEtcd, is_mark_of, make_mark
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
+    NOT_LEADING,
     LoopHost,
     NotAppliedError,
     Proposals,
+    ask_loop,
     confirm_leadership,
     is_successor,
     list_client_urls,
@@ -313,11 +315,11 @@ class Switch(threading.Thread):
         Raises:
             NotAppliedError: it has, it is not followed, or that is not known yet.
         """
-        host, progress, deadline = self._host, self._progress, time.monotonic() + COMPARISON_S
+        progress, deadline = self._progress, time.monotonic() + COMPARISON_S
         while not progress.error:
             if not progress.is_comparing or self._has_taken_over():
                 return
-            if (host.leader_id, host.term) != (host.member_id, self._term):
+            if self._is_replaced():
                 raise _ReplacedError  # its comparison has ended with that
             if progress.retirement or time.monotonic() > deadline:
                 raise NotAppliedError(progress.retirement or COMPARING)
@@ -333,12 +335,15 @@ class Switch(threading.Thread):
         if (error := self._progress.error) or self._progress.is_comparing:
             raise NotAppliedError(error or COMPARING)
 
+    def _is_replaced(self) -> bool:
+        return (self._host.leader_id, self._host.term) != (self._host.member_id, self._term)
+
     def _has_taken_over(self) -> bool:
         """Whether a look has completed what a leader before had begun."""
         return self._host.machine.standby.phase == Phase.PRIMARY
 
     def _demand_room(self) -> None:
-        """Leave the primary its role while an alarm would keep this cluster from taking writes.
+        """Leave the primary its role while an alarm, or this member's disk, would stop writes here.
 
         Raises:
             NotAppliedError: names it.
@@ -346,6 +351,8 @@ class Switch(threading.Thread):
         alarms = self._host.machine.alarms
         if alarms.is_stopped:  # first: NOSPACE may be on as its guard
             raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
+        if ask_loop(self._host, self._host.lacks_room):
+            raise NotAppliedError(DISKS_FULL.format(self._host.name))
         if alarms.is_full or self._host.is_full:
             raise NotAppliedError(FULL)
         if alarms.is_corrupt:
@@ -377,6 +384,8 @@ class Switch(threading.Thread):
     def _catch_up(self, revision: int, deadline: float | None = None) -> None:
         deadline = deadline or time.monotonic() + CATCH_UP_S
         while self._host.machine.kv.revision < revision:
+            if self._progress.is_switching and (self._progress.error or self._is_replaced()):
+                raise NotAppliedError(self._progress.error or NOT_LEADING)  # as writers wait
             if time.monotonic() > deadline:
                 raise NotAppliedError(f"revision {revision} did not arrive in {CATCH_UP_S:.0f} s")
             time.sleep(LOOK_EVERY_S)
