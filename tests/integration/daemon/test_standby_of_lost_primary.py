@@ -167,6 +167,32 @@ def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
         assert client.get("a") == b"new"
 
 
+def test_no_connection_stays_with_a_former_primary_after_a_copy(tmp_path: Path) -> None:
+    """It has fewer revisions, which would look like another restore."""
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        emptied_twin(primary, tmp_path / "twin") as twin,
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", flags=(f"--follow={board.url}",)) as standby,
+        primary.client() as source,
+        twin.client() as restored,
+        standby.client() as client,
+    ):
+        source.put("a", "old")
+        restored.put("a", "new")
+        source.lease_grant(900, lease_id=4)
+        wait_for(lambda: standby_command(standby, "promote", "--dry-run") == 0, 60, "it follows")
+        source.lease_revoke(4)
+        wait_for(lambda: not client.lease_list(), 20, "it has asked for leases")
+        board.balance(twin.endpoints[0])
+        assert standby_command(standby, "promote", "--dry-run") == 1
+        wait_equal(client, restored)
+        restored.lease_grant(900, lease_id=5)
+        wait_for(lambda: client.lease_list() == (5,), 20, "it asks the new primary")
+        assert copies_of(standby) == 2
+
+
 @pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
 def test_a_primary_may_lose_its_data_at_any_step_towards_a_copy(
     engine: str, tmp_path: Path

@@ -213,6 +213,7 @@ class Follower(threading.Thread):
         Raises:
             NotAppliedError: its changes would not fit its snapshots.
         """
+        self._source.client.close()  # a load balancer may keep that with a former primary
         client, header = self._source.client, self._source.read_header()
         if read_status(client) is None and has_namespace(client):
             client.next_endpoint()

@@ -126,6 +126,8 @@ class Lookout(threading.Thread):
         self.source = Source(settings)
         self._is_etcd = False
         """At the last look: a raftkvd may take its place."""
+        self._number = 0
+        """Of the copy that was here when the primary was asked last."""
         self._download = Download(spool)
         self._progress = progress
         self._is_over = threading.Event()
@@ -219,6 +221,9 @@ class Lookout(threading.Thread):
         Raises:
             NotAppliedError: it has not. Its users and leases do not belong to the keys that are here.
         """
+        if here.number != self._number:  # the connection may still lead to the former primary
+            self.source.client.close()
+            self._number = here.number
         header = self.source.read_header()
         is_same = header.cluster_id == here.source_id and header.revision >= here.revision
         if here.is_following and not is_same:
