@@ -277,12 +277,12 @@ def _show_role(options: Options, role: str, answer: m.AuthRoleGetResponse) -> No
 
 def _print_role(name: str, answer: m.AuthRoleGetResponse) -> None:
     print(f"Role {name}")
-    for title, other in (("KV Read:", PermissionType.WRITE), ("KV Write:", PermissionType.READ)):
+    for title, kind in (("KV Read:", PermissionType.READ), ("KV Write:", PermissionType.WRITE)):
         print(title)
         if name == "root" and not answer.perm:
             print("\t[, <open ended>")
         for permission in answer.perm:
-            if permission.permType != other:
+            if permission.permType in (kind, PermissionType.READWRITE):
                 print("\t" + _range_text(permission.key, permission.range_end, with_prefix=True))
 
 

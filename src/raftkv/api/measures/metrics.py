@@ -344,9 +344,10 @@ def _reach(host: Host) -> Iterator[str]:
 def _alarms(host: Host) -> Iterator[str]:
     name = "etcd_debugging_server_alarms"
     yield from _head(name, "gauge", "Alarms that are raised, of every member: 1 or 0.")
-    for member in sorted(host.membership.members):
+    active = host.machine.alarms.active  # one stops writes even if its ID is no member's
+    for member in sorted({*host.membership.members, *(member for member, _ in active)}):
         for kind in (AlarmType.CORRUPT, AlarmType.NOSPACE):
-            value = int((member, kind) in host.machine.alarms.active)
+            value = int((member, kind) in active)
             yield f'{name}{{alarm_type="{kind.name}",server_id="{member:x}"}} {value}'
 
 
