@@ -321,6 +321,9 @@ class Host(Protocol):
         ``done`` gets the seconds in which neither took writes, in a rehearsal those to expect.
         """
 
+    def read_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
+        """As ``run_in_background``, on a thread of its own: no login waits for a disk."""
+
     def run_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
         """Do slow arithmetic on another thread, then call ``done`` on the loop.
 

@@ -15,7 +15,7 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from etcdwire.errors import NO_LEADER, NO_SPACE, ApiError
 from etcdwire.hot import HeaderEncoder
@@ -77,6 +77,7 @@ from raftkv.server.process.steady_clock import SteadyClock
 from raftkv.server.readiness import Readiness
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
+from raftkv.server.successor import choose_successor
 from raftkv.store.range_cache import RangeCache
 from raftkv.values import (
     NO_MEMBER,
@@ -89,7 +90,6 @@ from raftkv.values import (
 )
 
 SPACE_EVERY_S: Final = 1.0
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("raftkv")
 
 
@@ -121,9 +121,7 @@ class Driver:
         self.headers = HeaderEncoder(self.cluster_id, self.member_id)
         self.machine = opened.machine
         self.machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
-        self.logins: Logins = SimpleLogins(self, monotonic_ms, lambda: secrets.token_urlsafe(18))
-        if config.jwt is not None:
-            self.logins = JwtLogins(self, config.jwt, time.time)
+        self.logins = self._make_logins()
         self.passwords: host.Passwords = KnownPasswords(secrets.token_bytes(32))
         self.auth_changes: deque[host.AuthChange] = deque()
         self.bcrypt_cost = config.bcrypt_cost
@@ -134,7 +132,9 @@ class Driver:
         self.samples: host.Samples | None = None
         self.turns, self.catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
         self.freshness = Freshness(self.read)
-        self._background = BackgroundThread(loop)
+        self._hashing, self._reading = BackgroundThread(loop), BackgroundThread(loop)
+        self.run_in_background = self._hashing.submit
+        self.read_in_background = self._reading.submit
         self.stop = stop
         """(reason, exit code): ends the process."""
         self.replica = replica = make_replica(config, opened)
@@ -167,6 +167,11 @@ class Driver:
         self._watchdog, self._space = Watchdog(), Space(data_dir.paths(config))
 
     # --- life -------------------------------------------------------------------------------
+
+    def _make_logins(self) -> Logins:
+        if self.config.jwt is not None:
+            return JwtLogins(self, self.config.jwt, time.time)
+        return SimpleLogins(self, monotonic_ms, lambda: secrets.token_urlsafe(18))
 
     def start(self) -> None:
         """Start threads, timers and peer links."""
@@ -227,7 +232,8 @@ class Driver:
         self.turns.stop()
         self.catch_ups.stop()
         self.following.stop()
-        self._background.stop()
+        self._hashing.stop()
+        self._reading.stop()
         self.loop.remove_reader(self._notify_fd)
         self.peers.close()
         self.drop_kept_log()
@@ -639,10 +645,6 @@ class Driver:
 
     # --- the store's files ------------------------------------------------------------------
 
-    def run_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
-        """See ``api.host.Host``."""
-        self._background.submit(work, done)
-
     def export_snapshot(
         self, deliver: Callable[[SnapshotSource | ApiError], None]
     ) -> Callable[[], object]:
@@ -686,14 +688,10 @@ class Driver:
 
     def step_down(self, done: Callable[[], None]) -> None:
         """Before a planned stop: hand leadership to the most caught-up voter, then go on."""
-        voters = self.replica.membership.voters
-        others = [(i, p) for i, p in self.replica.progress().items() if i in voters]
-        ready = [(p.match, i) for i, p in others if p.is_active]
-        if not ready:  # nobody is, for a round trip after each quorum check
-            ready = [(p.match, i) for i, p in others if p.was_active and not self.peer_trouble(i)]
-        if not ready:
+        successor = choose_successor(self)
+        if successor == NO_MEMBER:
             done()
             return
         waiter = OwnWaiter(done)
-        self.transfer_leadership(max(ready)[1], waiter)
+        self.transfer_leadership(successor, waiter)
         self.loop.call_later(self.config.election_ms / 1000, waiter.finish)

@@ -101,7 +101,7 @@ def _respond_history(host: Host, request: HttpRequest, caller: Caller, reply: Ht
         samples = kept.read(first_s * 1000, until_s * 1000) if kept is not None else []
         return {"now": until_s, **describe_samples(samples, first_s, seconds)}
 
-    host.run_in_background(read, lambda found: _respond(reply, found))
+    host.read_in_background(read, lambda found: _respond(reply, found))
 
 
 def _respond(reply: HttpReply, document: dict[str, Any]) -> None:

@@ -79,7 +79,7 @@ def samples(host: Host, call: Call, data: bytes) -> None:
         now_ms = int(time.time() * 1000)
         call.ok(encode(SamplesResponse(header, host.name, found, now_ms, is_new)))
 
-    host.run_in_background(read, answer)
+    host.read_in_background(read, answer)
 
 
 def audit_log(host: Host, call: Call, data: bytes) -> None:
@@ -109,7 +109,7 @@ def audit_log(host: Host, call: Call, data: bytes) -> None:
         missing = found.damaged, found.dropped
         call.ok(encode(AuditResponse(header, host.name, lines, *place, *missing)))
 
-    host.run_in_background(search, answer)
+    host.read_in_background(search, answer)
 
 
 def times(host: Host, call: Call, data: bytes) -> None:
@@ -124,7 +124,7 @@ def times(host: Host, call: Call, data: bytes) -> None:
         call.ok(encode(TimesResponse(header, host.name, slots)))
 
     read = kept.read_times_later() if kept is not None else bytes
-    host.run_in_background(read, answer)
+    host.read_in_background(read, answer)
 
 
 def requests(host: Host, call: Call, data: bytes) -> None:

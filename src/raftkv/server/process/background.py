@@ -1,4 +1,4 @@
-"""One thread for slow arithmetic (password hashes), of lower priority than everything else."""
+"""A thread for slow work (password hashes, or reading files), of lower priority than everything else."""
 
 from __future__ import annotations
 
