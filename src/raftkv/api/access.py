@@ -208,6 +208,11 @@ class GuardedCall:
         self._is_caught_up = False
         self.identity: Identity | None = None
 
+    @property
+    def unguarded(self) -> Call:
+        """The call as it came."""
+        return self._call
+
     def is_from_root(self) -> bool:
         """Whether root calls, for methods that are open to all."""
         try:

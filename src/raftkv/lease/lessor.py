@@ -59,6 +59,14 @@ class Expired(NamedTuple):
     keys: list[bytes]
 
 
+class Revoked(NamedTuple):
+    """What a revocation did. It begins as the result of any write."""
+
+    revision: int
+    body: bytes
+    keys: list[bytes]
+
+
 class Lessor:
     """All leases of the cluster."""
 

@@ -574,3 +574,44 @@ def test_sighup_waits_for_the_settings(has_log: bool, tmp_path: Path) -> None:
             assert member.process.wait(60) == -signal.SIGHUP
     finally:
         cluster.kill()
+
+
+@pytest.mark.parametrize("has_auth", [False, True])
+def test_a_revocation_names_a_key_that_came_through_another_member(
+    tmp_path: Path, *, has_auth: bool
+) -> None:
+    file, login = tmp_path / "audit.log", {}  # of all members
+    with Cluster("raftkv", tmp_path, size=3, flags=(f"--audit-log={file}",)) as cluster:
+        leader, follower, _ = cluster.members
+        cluster.lead(leader)
+        if has_auth:
+            with cluster.client() as client:
+                client.user_add("root", "pw")
+                client.user_grant_role("root", "root")
+                client.auth_enable()
+            login = {"username": "root", "password": "pw"}
+        with (
+            Client(leader.client_url, **login) as here,
+            Client(follower.client_url, **login) as there,
+        ):
+            for number in range(50):
+                lease_id = here.lease_grant(600).lease_id
+                here.put(str(number), "", lease=lease_id)
+                there.lease_revoke(lease_id)
+
+        def read_revocations() -> list[dict]:
+            return [line for line in read_lines(file) if line["method"] == "LeaseRevoke"]
+
+        wait_for(lambda: len(read_revocations()) >= 50, 10, "all lines")
+    named = [change["key"] for line in read_revocations() for change in line.get("changes", ())]
+    assert named == [str(number) for number in range(50)]
+
+
+def test_searches_and_passwords_do_not_wait_for_each_other(tmp_path: Path) -> None:
+    flags = (f"--audit-log={tmp_path / 'audit.log'}", "--bcrypt-cost=22")  # minutes for one hash
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster:
+        url = cluster.endpoints[0]
+        with Client(url, timeout_s=0.5) as client, pytest.raises(KvClientError):
+            client.user_add("ann", "pw")
+        assert run(["--endpoints", url, "audit", "key"]) == 0
+        cluster.members[0].kill()

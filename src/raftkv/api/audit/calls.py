@@ -195,7 +195,7 @@ class _AuditedBody:
 
 
 def _keys_of(host: Host, message: bytes) -> Sequence[bytes]:
-    """The keys that go with a lease, as far as this member knows."""
+    """The keys that go with a lease, as far as this member knows: for a call that gets no result."""
     try:
         lease = host.machine.lessor.leases.get(decode(LeaseRevokeRequest, message).ID)
     except DecodeError:

@@ -9,11 +9,14 @@ from etcdwire import messages as m
 from etcdwire.errors import ApiError, Code, RequestError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import DecodeError, decode_request, encode, encode_varint
-from raftkv.api.access import Caller, Level, admit
+from raftkv.api.access import Caller, GuardedCall, Level, admit
+from raftkv.api.audit.lines import AuditedRequest
 from raftkv.api.calls import (
     AlteredCall,
     Call,
     Confirmation,
+    WriteWaiter,
+    as_caller,
     demand_keys,
     find_stale_refusal,
     propose,
@@ -23,7 +26,7 @@ from raftkv.api.host import Host, error_of
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.auth.policy import check_lease_keys
 from raftkv.auth.rights import Rights
-from raftkv.lease.lessor import TTL_MAX_S
+from raftkv.lease.lessor import TTL_MAX_S, Revoked
 from raftkv.replica.codecs.commands import encode_grant, encode_revoke
 from raftkv.replica.effects import Rejected
 from raftkv.replica.leases import LeaseAnswer, LeaseAsks
@@ -47,7 +50,20 @@ def grant(host: Host, call: Call, data: bytes) -> None:
 def revoke(host: Host, call: Call, data: bytes) -> None:
     """LeaseRevoke: its keys go in one revision, however many."""
     demand_keys(host)
-    propose(host, call, encode_revoke(decode_request(m.LeaseRevokeRequest, data).ID))
+    command = encode_revoke(decode_request(m.LeaseRevokeRequest, data).ID)
+    host.propose(as_caller(call, command), _RevokeWaiter(host, call))
+
+
+class _RevokeWaiter(WriteWaiter):
+    """Tells the audit log which keys went: this member may not have had them all at first."""
+
+    __slots__ = ()
+
+    def applied(self, result: object) -> None:
+        call = self._call.unguarded if isinstance(self._call, GuardedCall) else self._call
+        if isinstance(result, Revoked) and isinstance(call, AuditedRequest):
+            call.leased = result.keys
+        super().applied(result)
 
 
 class Answerer(Protocol):

@@ -33,7 +33,7 @@ from raftkv.auth.state import REQUESTS, AuthOp, AuthState
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.auth.v2_state import Answer, V2Auth, V2AuthError, V2AuthOp
 from raftkv.backend.schema import Table
-from raftkv.lease.lessor import Expired, Lessor
+from raftkv.lease.lessor import Expired, Lessor, Revoked
 from raftkv.replica import limits
 from raftkv.replica.codecs.commands import (
     CLIENT_KINDS,
@@ -576,29 +576,31 @@ class Machine:
         self._note_guards()
         return self.kv.revision, b"\1" if concerned else b""
 
-    def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | Expired | None:
+    def _apply_lease(self, kind: int, data: bytes) -> tuple[int, bytes] | Revoked | Expired | None:
         """The result of an expiry is what it did, or None if it is void."""
         lessor = self.lessor
-        expired: Expired | None = None
+        result: tuple[int, bytes] | Revoked | Expired | None = (self.kv.revision, b"")
         if kind == CommandKind.LEASE_GRANT:
             lessor.grant(*decode_grant(data))
         elif kind == CommandKind.LEASE_REVOKE:
             lease = lessor.leases.get(decode_revoke(data))
             if lease is None:
                 raise LEASE_NOT_FOUND.copy()
-            self._delete_keys(sorted(lease.keys))
+            keys = sorted(lease.keys)
+            self._delete_keys(keys)
             lessor.remove(lease)
+            result = Revoked(self.kv.revision, b"", keys)
         elif kind == CommandKind.LEASE_EXPIRE:
             term, lease_ids = decode_lease_expire(data)
-            if not lessor.is_void(term, self._term):
-                expired = lessor.expire(lease_ids, self._delete_keys)
+            is_void = lessor.is_void(term, self._term)
+            result = None if is_void else lessor.expire(lease_ids, self._delete_keys)
         else:
             term, left = decode_checkpoint(data)
             if not lessor.is_void(term, self._term):
                 for lease_id, left_s in left:
                     lessor.checkpoint(lease_id, left_s)
         self._chain_other(data, len(lessor.leases))
-        return expired if kind == CommandKind.LEASE_EXPIRE else (self.kv.revision, b"")
+        return result
 
     @property
     def known_ms(self) -> int:
