@@ -162,6 +162,9 @@ def describe_service(facts: Facts, plan: Plan) -> Report:
     if facts.view.follow_problem:
         return _describe_refused_follow(facts.view)
     if facts.view.standby is None:
+        wrong = tuple(problem for problem in facts.problems if problem.option == "follow")
+        if wrong and not facts.view.is_promoted:
+            return describe_problems(wrong, "this cluster copies nothing")
         return own
     part = describe_standby(facts.view.standby, f"juju run {facts.unit} promote force=true")
     return own if part.level is Level.ACTIVE else part

@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives import serialization
 from etcd_charm.cluster.facts import StandbyView
 from etcd_charm.cluster.interfaces.access import GUARDED, OFF, UNKNOWN, decide_access
 from etcd_charm.cluster.plan import decide
+from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.status import (
     Level,
     describe,
@@ -220,6 +221,21 @@ def test_a_cluster_whose_follow_is_refused_is_not_healthy():
     running = replace(running, view=replace(running.view, follow_problem="it has keys"))
     report = describe_service(running, Plan())
     assert (report.level, report.message) == (Level.BLOCKED, "option follow: it has keys")
+
+
+@pytest.mark.parametrize(
+    ("option", "part", "level"),
+    [
+        ("follow", {}, Level.BLOCKED),
+        ("follow", {"is_promoted": True}, Level.ACTIVE),
+        ("follow", {"standby": StandbyView("following", "https://a:1")}, Level.ACTIVE),
+        ("quota", {}, Level.ACTIVE),
+    ],
+)
+def test_nor_is_one_that_a_wrong_secret_keeps_from_following(option, part, level):
+    running = replace(healthy(1), problems=(Problem(option, "its secret cannot be read"),))
+    running = replace(running, view=replace(running.view, **part))
+    assert describe_service(running, Plan()).level is level
 
 
 @pytest.mark.parametrize(
