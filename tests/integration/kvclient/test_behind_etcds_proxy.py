@@ -30,6 +30,7 @@ def proxy(
         assert command is not None
         place = f"127.0.0.1:{port}"
         flags = ["--endpoints", cluster.endpoints[0], "--listen-addr", place]
+        flags += ["--advertise-client-url", place]  # 3.6 exits unless it reaches itself there
         process = subprocess.Popen(
             [*command, "grpc-proxy", "start", *flags], cwd=directory, stderr=subprocess.DEVNULL
         )
