@@ -6,11 +6,12 @@ import argparse
 import json
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import timedelta
 from heapq import nlargest
+from operator import itemgetter
 from statistics import median_low
 from typing import Any, Final
 
@@ -93,18 +94,37 @@ def _audit(options: Options, arguments: argparse.Namespace) -> int:
 
 
 def _order(records: list[dict[str, Any]], clocks: Mapping[str, int]) -> list[dict[str, Any]]:
-    """By the clock that is in the middle of all."""
+    """As they were carried out; where no revision tells, by the clock that is in the middle of all."""
     usual_ms = median_low(clocks.values()) if clocks else 0
 
-    def find_time(record: dict[str, Any]) -> str:
-        text, ahead_ms = str(record["time"]), clocks[record["member"]] - usual_ms
-        if abs(ahead_ms) >= SKEW_MS:
-            with suppress(ValueError, OverflowError):  # a damaged line
-                moment = read_time(text) - timedelta(milliseconds=ahead_ms)
-                return moment.isoformat(timespec="milliseconds")
-        return text
+    def find_end_ms(record: dict[str, Any]) -> int:
+        ahead_ms = clocks[record["member"]] - usual_ms
+        with suppress(ValueError, OverflowError):  # a damaged line
+            own_ms = round(read_time(str(record["time"])).timestamp() * 1000)
+            return own_ms - ahead_ms if abs(ahead_ms) >= SKEW_MS else own_ms
+        return END_MS
 
-    return sorted(records, key=find_time)
+    timed = sorted(((find_end_ms(record), record) for record in records), key=itemgetter(0))
+    return _order_by_revisions([record for _, record in timed], [end_ms for end_ms, _ in timed])
+
+
+def _order_by_revisions(
+    records: Sequence[dict[str, Any]], ends_ms: Sequence[int]
+) -> list[dict[str, Any]]:
+    """Move each line before those of later revisions whose answers overtook its own.
+
+    It passes none that ended well before it began: a restore takes revisions back.
+    """
+    revisions = [record.get("revision", 0) for record in records]
+    places = list(range(len(records)))
+    later: list[int] = []  # their places, negated: most are added at the end
+    for revision, at in sorted(zip(revisions, places, strict=True), reverse=True):
+        if revision:
+            insort(later, -at)
+            first = bisect_left(ends_ms, ends_ms[at] - records[at].get("ms", 0) - SKEW_MS, hi=at)
+            places[at] = -later[bisect_right(later, -first) - 1]
+    order = sorted(range(len(records)), key=lambda at: (places[at], revisions[at]))
+    return [records[at] for at in order]
 
 
 def _describe_clocks(clocks: Mapping[str, int]) -> Iterator[str]:
