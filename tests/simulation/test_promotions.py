@@ -41,6 +41,7 @@ from raftkv.lease.lessor import UNKNOWN_TTL_S
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import VOID, Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.following import calls, etcd_stop, lookout, switch
+from raftkv.server.following.comparison import Comparison
 from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.part import HAND_OVER_S, Following
@@ -51,7 +52,7 @@ from raftkv.server.following.proposals import (
     list_client_urls,
 )
 from raftkv.server.following.room import Room
-from raftkv.server.following.source import Source
+from raftkv.server.following.source import TIMEOUT_S, Source
 from raftkv.server.following.status import Progress
 from raftkv.server.following.switch import Switch
 from raftkv.server.settings.config import check
@@ -242,7 +243,7 @@ class PrimaryClient(Client):
         self.calls_count = 0
         self.has_begun_stop = False
 
-    def call(self, path: bytes, request: Message, response: type[R], **_: Any) -> R:
+    def call(self, path: bytes, request: Message, response: type[R], **how: Any) -> R:
         world = self.world
         is_brought = path.startswith((b"/etcdserverpb.Lease/", b"/etcdserverpb.Auth/"))
         is_brought &= world.primary.machine.standby.phase != Phase.RETIRED  # asked for its header
@@ -252,6 +253,10 @@ class PrimaryClient(Client):
         if self.switching:
             self.check_switch(self.switching)
         world.now_s += world.round_trip_s
+        if path.endswith(b"/HashKV") or (
+            isinstance(request, m.RangeRequest) and request.limit > 1
+        ):
+            self.await_rows(how.get("timeout_s") or TIMEOUT_S, 1 if how.get("endpoint") else 3)
         world.happen(self.standby)
         if (world.is_etcd or self.standby is world.proxied) and path.startswith(SERVICE):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
@@ -264,6 +269,13 @@ class PrimaryClient(Client):
         if not world.is_quiet and world.chance.random() < 0.003:
             raise Unavailable("the connection broke before the answer", is_ambiguous=True)
         return answer
+
+    def await_rows(self, timeout_s: float, endpoints_count: int) -> None:
+        """The endpoints that may be asked share the time."""
+        if self.world.reading_s > timeout_s / endpoints_count:
+            self.world.now_s += timeout_s
+            raise Unavailable("no answer in time")
+        self.world.now_s += self.world.reading_s
 
     def check_switch(self, progress: Progress) -> None:
         self.calls_count += 1
@@ -475,6 +487,8 @@ class World:
             self.fill(self.standbys[0].cluster)
         self.disks_fill = seed % 5 == 4
         self.round_trip_s = 0.3 if seed % 7 == 6 else 0.0
+        self.reading_s = 20.0 if seed % 14 == 13 else 0.0
+        """How long a hash or a page of keys takes to arrive."""
         self.promotions = False
         self.stale = StaleMember(self.primary, self.chance)
         self.stale_share = self.chance.choice([0, 0.1, 0.4])
@@ -817,12 +831,32 @@ def test_a_standby_takes_over_from_a_distant_primary(
 
 
 @pytest.mark.parametrize("is_etcd", [False, True])
-def test_a_primary_that_was_replaced_without_a_break_is_copied_first(
-    clocks: Callable[[World], None], *, is_etcd: bool
+def test_a_slow_comparison_ends_and_holds_no_promotion_up(
+    clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, is_etcd: bool
 ) -> None:
     world = World(0)
     clocks(world)
-    world.is_quiet, world.is_etcd = True, is_etcd
+    world.is_quiet, world.is_etcd, world.reading_s = True, is_etcd, 2 * TIMEOUT_S
+    standby, source = world.standbys[1], world.standbys[1].lookout.source
+    standby.follow()
+    monkeypatch.setattr(source, "recover", lambda error: pytest.fail(str(error)))
+    differences: list[str] = []
+    Comparison(cast(Any, standby.leader), source, standby.progress, differences.append).run()
+    assert differences == [""]
+    began_s = world.now_s
+    standby.promote()
+    assert standby.phase == Phase.PRIMARY
+    assert world.now_s - began_s <= 2 * switch.OWN_COMPARISON_S
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+@pytest.mark.parametrize("reading_s", [0, 2])
+def test_a_primary_that_was_replaced_without_a_break_is_copied_first(
+    reading_s: float, clocks: Callable[[World], None], *, is_etcd: bool
+) -> None:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd, world.reading_s = True, is_etcd, reading_s
     standby = world.standbys[1]
     world.primary.must("Put", m.PutRequest(b"k", b"old"), m.PutResponse)
     standby.follow()

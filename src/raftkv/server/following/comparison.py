@@ -12,12 +12,12 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import zip_longest
-from typing import Final
+from typing import Final, TypeVar
 
 from etcdwire import messages as m
 from etcdwire.changes.rows import REVISION_SHIFT, key_of, origin_of
 from etcdwire.errors import ApiError
-from etcdwire.protobuf import decode
+from etcdwire.protobuf import Message, decode
 from kvclient import KvClientError
 from kvclient.archive.phases import read_status
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
@@ -31,8 +31,8 @@ REST_FACTOR: Final = 10
 """After an attempt that came to nothing it rests so many times as long as that took."""
 FUTILE_S: Final = 5.0
 """No promotion waits for a longer rest: a primary may compact more often than it can be compared."""
-HASH_TIMEOUT_S: Final = 1800.0
-"""The primary reads all its rows."""
+ANSWER_S: Final = 1800.0
+"""For a hash the primary reads all its rows, and one page may bring all its data over a slow link."""
 READ_BYTES_MAX: Final = 32 << 20
 """A larger etcd is not read: for each page it counts all keys that follow."""
 PAGE_KEYS: Final = 1000
@@ -43,6 +43,8 @@ SEARCH_BYTES: Final = 4 << 20
 """The same for rows that are read."""
 _ALL: Final = b"\0"
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
+_RANGE: Final = b"/etcdserverpb.KV/Range"
+_Answer = TypeVar("_Answer", bound=Message)
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -122,14 +124,14 @@ class Comparison(threading.Thread):
 
     def run(self) -> None:
         """Compare, once the last revision has shown no difference."""
-        histories = Histories(self._host, self._source, self._is_over.is_set)
+        histories = Histories(self._host, self._source, self._is_over.is_set, ANSWER_S)
         pause_s, took_s = PAUSE_S, 0.0
         while not self._is_over.wait(max(pause_s, REST_FACTOR * took_s)):
             began_s = time.monotonic()
             if began_s < self._progress.compared_at_s:
                 continue
             try:
-                difference = histories.find_difference(HASH_TIMEOUT_S)
+                difference = histories.find_difference()
             except (KvClientError, NotAppliedError, OSError) as error:
                 _LOG.debug("comparing with the primary: %s", error)
                 self._source.recover(error)
@@ -146,12 +148,16 @@ class Comparison(threading.Thread):
 class Histories:
     """The standby's rows and the primary's."""
 
-    def __init__(self, host: LoopHost, source: Source, is_over: Callable[[], bool]) -> None:
+    def __init__(
+        self, host: LoopHost, source: Source, is_over: Callable[[], bool], answer_s: float
+    ) -> None:
+        """``answer_s``: how long a hash or a page of keys may take to arrive."""
         self._host = host
         self._source = source
         self._is_over = is_over
+        self._answer_s = answer_s
 
-    def find_difference(self, hash_timeout_s: float) -> str:
+    def find_difference(self) -> str:
         """What shows that the primary has another history.
 
         Raises:
@@ -166,13 +172,18 @@ class Histories:
         if source.find_compacted(compacted) > compacted:
             raise NotAppliedError("a compaction is not here yet")
         ours = self._hash_here()
-        request = m.HashKVRequest(ours.revision)
-        theirs = source.client.call(_HASH, request, m.HashKVResponse, timeout_s=hash_timeout_s)
+        theirs = self._ask(_HASH, m.HashKVRequest(ours.revision), m.HashKVResponse)
         if max(theirs.compact_revision, 0) != max(ours.compact_revision, 0):
             raise NotAppliedError("a compaction came between")
         if theirs.hash == ours.value:
             return ""
         return f"the primary has another history up to revision {ours.revision}"
+
+    def _ask(self, path: bytes, request: Message, response: type[_Answer]) -> _Answer:
+        """Ask only the member that has just answered: several would share the time, and each read all."""
+        client = self._source.client
+        endpoint = client.preferred_endpoint
+        return client.call(path, request, response, endpoint=endpoint, timeout_s=self._answer_s)
 
     def _compare_keys(self) -> str:
         """The same by reading all keys of the present revision, if the primary is small."""
@@ -187,7 +198,8 @@ class Histories:
     def _read_there(self, revision: int) -> Iterator[m.KeyValue]:
         key = _ALL
         while True:
-            page = self._source.client.range(m.RangeRequest(key, _ALL, PAGE_KEYS, revision))
+            request = m.RangeRequest(key, _ALL, PAGE_KEYS, revision)
+            page = self._ask(_RANGE, request, m.RangeResponse)
             yield from page.kvs
             if not page.more:
                 return

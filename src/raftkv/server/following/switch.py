@@ -50,7 +50,7 @@ CATCH_UP_S: Final = 15.0
 """Less than a primary waits before it goes on by itself."""
 COMPARISON_S: Final = 10.0
 OWN_COMPARISON_S: Final = 3.0
-"""Each attempt spends up to so long on it: the whole of a large store would take minutes."""
+"""Each attempt compares for so long, and waits as long for an answer: a large store would take minutes."""
 READY_S: Final = 0.5
 """The primary is stopped once a revision that it has named is here so soon after its answer."""
 LOOK_EVERY_S: Final = 0.005
@@ -256,10 +256,10 @@ class Switch(threading.Thread):
         """
         deadline = time.monotonic() + OWN_COMPARISON_S
         histories = Histories(
-            self._host, self._lookout.source, lambda: time.monotonic() > deadline
+            self._host, self._lookout.source, lambda: time.monotonic() > deadline, OWN_COMPARISON_S
         )
         try:
-            difference = histories.find_difference(OWN_COMPARISON_S)
+            difference = histories.find_difference()
         except (KvClientError, NotAppliedError) as error:
             _LOG.debug("comparing with the primary: %s", error)
             return
