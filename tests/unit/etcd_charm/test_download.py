@@ -118,3 +118,45 @@ def test_an_answer_that_breaks_within_its_headers_is_asked_for_again(is_proxied,
             assert store.read_place("a.tar.gz") == "ab/11/12"
             sizes.append(size)
             assert dict(store.read_all(["segment"])) == {"segment": b"data"}
+
+
+def test_headers_that_a_proxy_has_completed_do_not_count():
+    """Squid adds two line ends to what it got. Those that the headers do not need become the body."""
+    sizes = []
+
+    class Completing(Answers):
+        def do_GET(self):  # noqa: N802 - as `http.server` calls it
+            if sizes and sizes[-1] < len("HTTP/1."):  # it takes that for HTTP/0.9
+                self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            self.wfile.write(ANSWER[: sizes.pop()] + b"\r\n\r\n" if sizes else ANSWER)
+
+        do_HEAD = do_GET  # noqa: N815 - the same
+
+    with serving(Completing) as endpoint:
+        store = ObjectStore(Bucket("backups", "a", "s", endpoint))
+        for size in (*range(7), *range(ANSWER.index(b"ETag"), ANSWER.index(b"data"))):
+            if size > 7 and ANSWER[:size].rpartition(b"\n")[2].replace(b"-", b"").isalpha():
+                continue  # Squid refuses a name without its colon
+            sizes.append(size)
+            assert store.read_place("a.tar.gz") == "ab/11/12"
+            sizes.append(size)
+            assert dict(store.read_all(["segment"])) == {"segment": b"data"}
+
+
+@pytest.mark.parametrize("content", [b"", b"\n", b"a\r\n", b"\r\n" * 9])
+def test_line_ends_that_are_stored_come_back(content):
+    with breaking(content, [1]) as store:
+        assert dict(store.read_all(["segment"])) == {"segment": content}
+
+
+@pytest.mark.parametrize("refusal", [(403, "InvalidObjectState"), (416, "InvalidRange")])
+def test_a_snapshot_that_gives_no_bytes_tells_its_place(refusal):
+    class Cold(Answers):
+        def do_GET(self):  # noqa: N802 - as `http.server` calls it
+            self.refuse(*refusal)
+
+        def do_HEAD(self):  # noqa: N802 - the same
+            self.wfile.write(ANSWER.removesuffix(b"data"))
+
+    with serving(Cold) as endpoint:
+        assert ObjectStore(Bucket("backups", "a", "s", endpoint)).read_place("a") == "ab/11/12"

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
+from functools import partial
 from typing import Final
 
 from urllib3 import BaseHTTPResponse, HTTPHeaderDict
-from urllib3.exceptions import HTTPError
+from urllib3.exceptions import HTTPError, ProtocolError
 
 PIECE_BYTES: Final = 1 << 20
 FRUITLESS_TRIES: Final = 3
 """So many answers in a row may break before their first byte."""
+FALSE_BODY_BYTES: Final = 10
+"""The proxy Squid adds two line ends to headers that broke off, and passes what is left over on as the
+body. That includes a status line that is too short to be recognised."""
 
 
 class Download:
@@ -21,7 +25,7 @@ class Download:
         """``request`` asks for the object from an offset."""
         self._request = request
         self.headers = HTTPHeaderDict()
-        """Those of the first answer, once that has come."""
+        """Those of the answer with the first piece; they are whole once that has come."""
 
     def read_pieces(self) -> Generator[bytes, None, None]:
         """Give the bytes as they are stored, whatever their `Content-Encoding`.
@@ -37,8 +41,7 @@ class Download:
             fruitless += 1
             try:
                 with closing(answer):
-                    # `read` would lose the start of a piece to a reset or a timeout.
-                    while piece := answer.read1(PIECE_BYTES, decode_content=False):
+                    for piece in _read_body(answer):
                         offset, fruitless = offset + len(piece), 0
                         yield piece
             except HTTPError:
@@ -56,3 +59,20 @@ class Download:
         tag = self.headers.get("ETag")
         is_same = tag is not None and answer.headers.get("ETag") == tag
         return is_same and answer.headers.get("Content-Range", "").startswith(f"bytes {offset}-")
+
+
+def _read_body(answer: BaseHTTPResponse) -> Iterator[bytes]:
+    """Give the pieces of a body, once it is sure that no proxy has made it up."""
+    # `read` would lose the start of a piece to a reset or a timeout.
+    read = partial(answer.read1, PIECE_BYTES, decode_content=False)
+    start = b""
+    while piece := read():
+        start += piece
+        if len(start) > FALSE_BODY_BYTES or not b"HTTP/1".startswith(start.rstrip(b"\r\n")):
+            yield start
+            yield from iter(read, b"")
+            return
+    if answer.headers.get("Content-Length") != str(len(start)):
+        raise ProtocolError("the connection ended before the body began")
+    if start:
+        yield start

@@ -39,7 +39,7 @@ from etcd_charm.cluster.interfaces.buckets import (
     list_outdated,
 )
 from etcd_charm.workload.backups import encryption
-from etcd_charm.workload.backups.download import PIECE_BYTES, Download
+from etcd_charm.workload.backups.download import FALSE_BODY_BYTES, PIECE_BYTES, Download
 from etcd_charm.workload.backups.whole_headers import POOL_CLASSES
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcd_charm.workload.machine.http_proxy import find_proxy
@@ -219,10 +219,20 @@ class ObjectStore(SnapshotStore):
                 yield from self._walk(client, name)
 
     def read_place(self, snapshot_id: str) -> str:
-        """Return what ``put`` was told of a snapshot; empty for those of earlier charms."""
+        """Return what ``put`` was told of a snapshot; empty for those of earlier charms.
+
+        It reads the first bytes: behind a proxy only they show that no header is missing.
+        """
+        header = f"x-amz-meta-{PLACE}"
         with self._connect() as client:
-            found = client.stat_object(self._bucket.name, self._name(snapshot_id))
-        return str((found.metadata or {}).get(f"x-amz-meta-{PLACE}", ""))
+            download = self._download_start(client, snapshot_id, FALSE_BODY_BYTES + 1)
+            try:
+                with closing(download.read_pieces()) as pieces:
+                    next(pieces, b"")
+            except minio.S3Error:  # it may be empty, or in cold storage
+                found = client.stat_object(self._bucket.name, self._name(snapshot_id))
+                return str((found.metadata or {}).get(header, ""))
+        return download.headers.get(header, "")
 
     def list_names(self, folder: str) -> list[str]:
         prefix = self._name(f"{folder}/")
@@ -269,9 +279,12 @@ class ObjectStore(SnapshotStore):
             while some := list(islice(waiting, readers)):
                 yield from pool.map(read, some)
 
-    def _read_start(self, client: minio.Minio, name: str, size_bytes: int) -> bytes:
+    def _download_start(self, client: minio.Minio, name: str, size_bytes: int) -> Download:
         request = partial(client.get_object, self._bucket.name, self._name(name))
-        download = Download(lambda offset: request(offset, size_bytes - offset))
+        return Download(lambda offset: request(offset, size_bytes - offset))
+
+    def _read_start(self, client: minio.Minio, name: str, size_bytes: int) -> bytes:
+        download = self._download_start(client, name, size_bytes)
         try:
             with closing(download.read_pieces()) as pieces:
                 return _PieceReader(pieces).read(size_bytes)
