@@ -255,7 +255,7 @@ class OneMember:
         else:
             done(work())
 
-    read_in_background = run_in_background
+    read_in_background = search_in_background = run_in_background
 
     def run_held_aside(self) -> None:
         """Do what was put off to another thread, in order."""

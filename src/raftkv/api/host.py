@@ -324,6 +324,9 @@ class Host(Protocol):
     def read_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
         """As ``run_in_background``, on a thread of its own: no login waits for a disk."""
 
+    def search_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
+        """The same for the audit log, whose disk may hang while that of the data is well."""
+
     def run_in_background(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
         """Do slow arithmetic on another thread, then call ``done`` on the loop.
 

@@ -22,7 +22,7 @@ from raftkv.api.audit.search import Range, count_dropped, find_changes
 PIECE_BYTES: Final = 8 << 20
 """Looked through for one answer: in some 50 ms, or ten times that if all lines have to be parsed."""
 PIECE_S: Final = 0.1
-"""A piece ends early after so long: the client has a time limit, and other readers wait for this thread."""
+"""A piece ends early after so long: the client has a time limit, and other searches wait for this thread."""
 STEP_BYTES: Final = 1 << 20
 """Between two looks at the clock."""
 BEHIND_END: Final = 1 << 62

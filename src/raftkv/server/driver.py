@@ -71,7 +71,7 @@ from raftkv.server.following.part import Following
 from raftkv.server.held_writes import HeldWrites
 from raftkv.server.new_replica import make_replica
 from raftkv.server.peers.peers import Peers
-from raftkv.server.process.background import BackgroundThread
+from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
 from raftkv.server.process.steady_clock import SteadyClock
 from raftkv.server.readiness import Readiness
@@ -132,9 +132,9 @@ class Driver:
         self.samples: host.Samples | None = None
         self.turns, self.catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
         self.freshness = Freshness(self.read)
-        self._hashing, self._reading = BackgroundThread(loop), BackgroundThread(loop)
-        self.run_in_background = self._hashing.submit
-        self.read_in_background = self._reading.submit
+        self._background = threads = BackgroundThreads(loop)
+        self.run_in_background = threads.run
+        self.read_in_background, self.search_in_background = threads.read, threads.search
         self.stop = stop
         """(reason, exit code): ends the process."""
         self.replica = replica = make_replica(config, opened)
@@ -232,8 +232,7 @@ class Driver:
         self.turns.stop()
         self.catch_ups.stop()
         self.following.stop()
-        self._hashing.stop()
-        self._reading.stop()
+        self._background.stop()
         self.loop.remove_reader(self._notify_fd)
         self.peers.close()
         self.drop_kept_log()

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,8 +19,11 @@ from etcdwire.protobuf import encode
 from raftkv.api.audit.lines import NO_SENDER, PUT, AuditedRequest, AuditFilter
 from raftkv.server.audit_files import AuditFiles
 from raftkv.server.audit_log import AuditLog
+from raftkv.server.process.background import NICE
 from raftkv.server.settings.audit_settings import AuditSettings
+from raftkvctl.__main__ import run
 from tests.integration.daemon.test_audit_log import read_lines
+from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
 
@@ -136,3 +141,27 @@ def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(
     finally:
         os.seteuid(user)
         tmp_path.chmod(0o700)
+
+
+def test_a_search_that_hangs_holds_up_neither_samples_nor_a_stop(tmp_path: Path) -> None:
+    with (
+        Cluster("raftkv", tmp_path, flags=(f"--audit-log={tmp_path / 'audit.log'}",)) as cluster,
+        (tmp_path / "audit.log.1").open("wb") as held,
+    ):
+        fcntl.fcntl(held, fcntl.F_SETSIG, signal.SIGURG)  # which is ignored
+        fcntl.fcntl(held, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # who opens it waits for 45 s
+        words = ["--endpoints", cluster.endpoints[0]]
+        assert run([*words, "--command-timeout=2s", "audit", "key"]) == 1
+        assert run([*words, "diagnose"]) == 0
+        assert cluster.members[0].stop() == 0
+
+
+def test_a_member_of_low_priority_searches_and_hashes(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={tmp_path / 'audit.log'}",)) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        as_user = [] if os.geteuid() else ["setpriv", "--bounding-set=-sys_nice"]
+        member.arguments[:0] = [*as_user, "nice", "-n", str(NICE + 1)]
+        cluster.start_members()
+        for command in ("audit key", "diagnose", "user add ann:pw"):
+            assert run(["--endpoints", member.client_url, *command.split()]) == 0

@@ -109,7 +109,7 @@ def audit_log(host: Host, call: Call, data: bytes) -> None:
         missing = found.damaged, found.dropped
         call.ok(encode(AuditResponse(header, host.name, lines, *place, *missing)))
 
-    host.read_in_background(search, answer)
+    host.search_in_background(search, answer)
 
 
 def times(host: Host, call: Call, data: bytes) -> None:

@@ -1,13 +1,15 @@
-"""A thread for slow work (password hashes, or reading files), of lower priority than everything else."""
+"""Threads for slow work (password hashes, or reading files), of lower priority than everything else."""
 
 from __future__ import annotations
 
 import asyncio
+import atexit
 import logging
 import os
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from queue import SimpleQueue
 from typing import Final, TypeVar
 
 from etcdwire.errors import TOO_MANY_REQUESTS
@@ -22,9 +24,13 @@ T = TypeVar("T")
 class BackgroundThread:
     """Runs one thing after another and brings results back to the loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, *, may_hang: bool = False) -> None:
+        """``may_hang``: the process ends without waiting for the work under way."""
         self._loop = loop
-        self._executor = ThreadPoolExecutor(1, "raftkv-background", initializer=_give_way)
+        self._may_hang = may_hang
+        self._queue: SimpleQueue[Callable[[], object]] = SimpleQueue()
+        self._thread: threading.Thread | None = None
+        self._is_stopped = False
         self._waiting = 0
 
     def submit(self, work: Callable[[], T], done: Callable[[T], None]) -> None:
@@ -35,27 +41,56 @@ class BackgroundThread:
         """
         if self._waiting >= WAITING_MAX:
             raise TOO_MANY_REQUESTS.copy()
+        self._thread = self._thread or self._start()
         self._waiting += 1
 
         def run() -> None:
             try:
                 result = work()
-            except Exception:
+            except Exception:  # noqa: BLE001 - the thread has to go on with the next
                 _LOG.exception("work in the background failed")
-                raise
+                return
             finally:
                 self._loop.call_soon_threadsafe(self._finished)
             self._loop.call_soon_threadsafe(done, result)
 
-        self._executor.submit(run)
+        self._queue.put(run)
+
+    def _start(self) -> threading.Thread:
+        thread = threading.Thread(target=self._run, name="raftkv-background", daemon=True)
+        thread.start()
+        if not self._may_hang:  # bcrypt must not return into an interpreter that ends
+            atexit.register(thread.join)
+            atexit.register(self.stop)  # the last is called first
+        return thread
+
+    def _run(self) -> None:
+        with suppress(PermissionError):  # the whole process has an even lower priority
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICE)
+        while not self._is_stopped:
+            with suppress(RuntimeError):  # the loop was closed meanwhile
+                self._queue.get()()
 
     def _finished(self) -> None:
         self._waiting -= 1
 
     def stop(self) -> None:
         """Forget what waits."""
-        self._executor.shutdown(wait=False, cancel_futures=True)
+        self._is_stopped = True
+        self._queue.put(lambda: None)
 
 
-def _give_way() -> None:
-    os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICE)
+class BackgroundThreads:
+    """One for each kind of work that ``api.host.Host`` takes, so that no kind waits for another."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        hashing = BackgroundThread(loop)
+        reading = BackgroundThread(loop, may_hang=True)
+        searching = BackgroundThread(loop, may_hang=True)
+        self._threads = hashing, reading, searching
+        self.run, self.read, self.search = hashing.submit, reading.submit, searching.submit
+
+    def stop(self) -> None:
+        """Forget what waits."""
+        for thread in self._threads:
+            thread.stop()
