@@ -31,6 +31,7 @@ from raftkvctl.cluster.diagnosis import (
     Problem,
     correct_leader_changes,
     describe,
+    find_alarms,
     find_new_starts,
     find_problems,
     list_affected,
@@ -115,7 +116,7 @@ def list_problems(members: Sequence[MemberHistory], now_ms: int) -> list[Problem
     wrong_clocks = compare_clocks(members, now_ms)
     correct_leader_changes(members)
     present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
-    return [*present, *find_problems(members)]
+    return [*present, *find_problems(members, find_alarms(members, now_ms))]
 
 
 def select_problems(problems: Sequence[Problem], first_ms: int, last_ms: int) -> list[Problem]:
@@ -224,6 +225,8 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
             with connect_member(options, member) as client:
                 roster.update(client)
                 _read_history(client, history)
+                status = client.status()
+                history.errors = status.errors if status.leader_id == status.member_id else ()
         except RequestError as error:
             if error.code != Code.UNIMPLEMENTED:
                 raise

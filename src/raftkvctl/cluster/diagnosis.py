@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import field
@@ -12,7 +13,7 @@ from typing import Final
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.samples import MemberSample
-from etcdwire.own_services.standby import StandbyStatusResponse
+from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
 from raftkvctl.cluster.causes import (
     BEHIND,
     CLIENTS,
@@ -80,6 +81,7 @@ LOST_MS: Final = 4000
 DAY_MS: Final = 86_400_000
 """A sample takes the place of the one that was so much earlier."""
 _ENDED: Final = attrgetter("ended_ms")
+_ALARM: Final = re.compile(r"memberID:(\d+) alarm:(NOSPACE|CORRUPT)")
 UNKNOWN_ABSENCE: Final = "no sample is left of when it stopped"
 
 
@@ -128,14 +130,18 @@ class MemberHistory:
     """Whether its cluster follows another one or has retired, at present: no sample says that."""
     is_just_started: bool = False
     """Whether all its samples are from before its start."""
+    errors: Sequence[str] = ()
+    """Those of its present status, if it leads: others may not know that an alarm has ended."""
 
 
-def find_problems(members: Sequence[MemberHistory]) -> list[Problem]:
-    """Everything unusual, the most likely cause first."""
+def find_problems(
+    members: Sequence[MemberHistory], alarms: Iterable[Problem] = ()
+) -> list[Problem]:
+    """Everything unusual, the most likely cause first; ``alarms`` are those of ``find_alarms``."""
     names = {member.member_id: member.name for member in members}
     links = Links(names, {member.member_id: member.samples for member in members})
     problems = [problem for member in members for problem in _join(member, links)]
-    problems = _join_shared(problems)
+    problems = _join_shared(chain(problems, alarms))
     for problem in problems:
         _add_effects(problem, members)
     return sorted(problems, key=lambda p: (p.rank, p.cause.rank, p.began_ms - p.ended_ms))
@@ -174,6 +180,18 @@ def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Probl
         for one in members
         if one.is_just_started and one.samples
     ]
+
+
+def find_alarms(members: Sequence[MemberHistory], now_ms: int) -> Iterator[Problem]:
+    """Alarms that are on, for the time that no sample tells of yet."""
+    for one in members:
+        last_ms = one.samples[-1].ended_ms if one.samples and not one.is_just_started else now_ms
+        for member_id, kind in _ALARM.findall(" ".join(one.errors)):
+            cause = DATABASE_FULL if kind == "NOSPACE" else CORRUPT
+            cause = STOPPED if is_stop_mark(int(member_id)) else cause
+            yield Problem(
+                cause, one.name, "", min(last_ms, now_ms), now_ms, "writes were refused", 1
+            )
 
 
 def look_at_part(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:

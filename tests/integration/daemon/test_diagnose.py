@@ -19,12 +19,14 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire.messages import AlarmAction, AlarmRequest, AlarmResponse, AlarmType
 from etcdwire.own_services.samples import (
     SAMPLES_PATH,
     MemberSample,
     SamplesRequest,
     SamplesResponse,
 )
+from etcdwire.own_services.standby import STOP_MARK
 from kvclient import Client, KvClientError
 from kvclient.watches import WATCH_PATH, Cursor
 from raftkv.server.samples.recorder import INTERVAL_S
@@ -551,3 +553,20 @@ def test_a_lost_primary_and_a_retirement_are_told(tmp_path: Path, capsys: Output
         capsys.readouterr()
         assert is_told(primary, "has retired")
         assert not is_told(standby, "primary")
+
+
+@pytest.mark.parametrize(
+    ("member_id", "kind", "text"),
+    [
+        (1, AlarmType.NOSPACE, "the quota"),
+        (1, AlarmType.CORRUPT, "found damaged"),
+        (STOP_MARK << 48, AlarmType.CORRUPT, "a standby stopped"),
+    ],
+)
+def test_an_alarm_is_told_before_a_sample_has_it(
+    member_id: int, kind: AlarmType, text: str, tmp_path: Path, capsys: Output
+) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        alarm = AlarmRequest(AlarmAction.ACTIVATE, member_id, kind)
+        client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, AlarmResponse, is_write=True)
+        assert text in diagnose(cluster.endpoints, capsys, 60)[0]["what"]
