@@ -116,7 +116,9 @@ def list_problems(members: Sequence[MemberHistory], now_ms: int) -> list[Problem
     wrong_clocks = compare_clocks(members, now_ms)
     correct_leader_changes(members)
     present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
-    return [*present, *find_problems(members, find_alarms(members, now_ms))]
+    found = (*present, *find_problems(members, find_alarms(members, now_ms)))
+    # An alarm that is still on comes first: it stops all writes.
+    return sorted(found, key=lambda one: not (one.cause.is_shared and one.ended_ms >= now_ms))
 
 
 def select_problems(problems: Sequence[Problem], first_ms: int, last_ms: int) -> list[Problem]:

@@ -71,6 +71,8 @@ UNEXPLAINED_US: Final = 500_000
 NEW_WATCHERS: Final = 5000
 NEW_CONNECTIONS_PER_S: Final = 50
 """Of TLS each costs milliseconds of a core."""
+SHOWN_CONNECTIONS_PER_S: Final = 10
+"""Beside another cause: a member that lacks a core accepts few, however many wait."""
 DELAYED: Final = 100
 BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
@@ -454,9 +456,13 @@ def _look_at_processor(
 def _describe_core(sample: MemberSample) -> str:
     """Both shares, whichever is blamed: the other may matter nearly as much."""
     missing = sample.core_wait or sample.cpu_waiting
+    rate = 1000 * sample.connections // max(sample.interval_ms, 1)
+    accepted = (
+        f"; it accepted {rate} connections a second" if rate >= SHOWN_CONNECTIONS_PER_S else ""
+    )
     return (
         f"it used {sample.cpu_own / 10:.0f} % of a core, "
-        f"and a core was missing {missing / 10:.0f} % of the time"
+        f"and a core was missing {missing / 10:.0f} % of the time{accepted}"
     )
 
 

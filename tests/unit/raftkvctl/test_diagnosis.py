@@ -660,3 +660,17 @@ def test_bytes_beside_small_reads_prove_no_large_ranges_and_no_busy_member(metho
     (problem,) = find_problems(cluster(cpu_own=60, sent_bytes=100_000_000, calls=calls))
     assert problem.title == "clients read much data from m1"
     assert "a snapshot, an archiver, a standby or watches" in problem.remedy
+
+
+def test_a_quota_that_is_still_full_comes_before_a_new_start() -> None:
+    members = cluster()
+    members[0].errors = ["memberID:1 alarm:NOSPACE ", "memberID:2 alarm:NOSPACE "]
+    members[1].is_just_started = True
+    quota, start = list_problems(members, quiet(24).ended_ms)
+    assert "quota" in quota.title
+    assert start.title == "m2 was restarted"
+
+
+def test_connections_are_shown_beside_other_programs() -> None:
+    members = cluster(cpu_own=150, core_wait=900, lag_us=2_000_000, connections=180)
+    assert "it accepted 36 connections a second" in find_problems(members)[0].evidence
