@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from heapq import nlargest
+from itertools import accumulate
 from operator import itemgetter
 from statistics import median_low
 from typing import Any, Final
@@ -117,12 +118,18 @@ def _order_by_revisions(
     """
     revisions = [record.get("revision", 0) for record in records]
     places = list(range(len(records)))
+    firsts = [
+        bisect_left(ends_ms, ends_ms[at] - record.get("ms", 0) - SKEW_MS, hi=at)
+        for at, record in enumerate(records)
+    ]
+    # Runs of lines that overlap go one by one: across a restore the insertions would be quadratic.
+    reaches = list(accumulate(reversed(firsts), min))[::-1]
+    runs = accumulate(int(reach == at) for at, reach in enumerate(reaches))
     later: list[int] = []  # their places, negated: most are added at the end
-    for revision, at in sorted(zip(revisions, places, strict=True), reverse=True):
+    for _, revision, at in sorted(zip(runs, revisions, places, strict=True), reverse=True):
         if revision:
             insort(later, -at)
-            first = bisect_left(ends_ms, ends_ms[at] - records[at].get("ms", 0) - SKEW_MS, hi=at)
-            places[at] = -later[bisect_right(later, -first) - 1]
+            places[at] = -later[bisect_right(later, -firsts[at]) - 1]
     order = sorted(range(len(records)), key=lambda at: (places[at], revisions[at]))
     return [records[at] for at in order]
 
