@@ -12,6 +12,7 @@ from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket, decode_bucket
+from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.http_proxy import find_proxy
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.test_reconcile_hooks import change
@@ -284,6 +285,29 @@ def test_with_the_option_the_bucket_gets_snapshots_encrypted(bench):
     act(b, state, "snapshot")
     fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
     assert b.engine.store.keys == ["", PHRASE, PHRASE]
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_the_archiver_has_the_key_of_a_snapshot_that_comes_before_the_hook(bench, is_scheduled):
+    b, plain = related(bench)
+    save, keys = b.engine.save_snapshot, []
+    b.engine.save_snapshot = lambda *given: keys.append(b.engine.archiving.key) or save(*given)
+    for state in (with_key(plain, {"key": PHRASE}), with_key(plain, {"key": PHRASE * 2}), plain):
+        if is_scheduled:
+            fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
+        else:
+            act(b, state, "snapshot")
+    assert keys == b.engine.store.keys == [PHRASE, PHRASE * 2, ""]
+
+
+@pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "full"), ProgramFailed("timed out")])
+def test_an_archiver_that_takes_no_order_prevents_no_snapshot(bench, error):
+    def fail(*_):
+        raise error
+
+    b, state = related(bench)
+    b.engine.keep_archiver = fail
+    assert "id" in act(b, state, "snapshot")["snapshot"]
 
 
 def test_a_fresh_application_with_the_key_restores_what_is_encrypted(bench):

@@ -48,6 +48,7 @@ from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
     choose_folder,
     find_key_problem,
+    keep_archiver,
     read_bucket,
     read_snapshot_key,
 )
@@ -60,6 +61,7 @@ from etcd_charm.workload.engines.interface import (
     SnapshotFile,
     SnapshotStore,
 )
+from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 
 logger = logging.getLogger(__name__)
@@ -121,6 +123,7 @@ class SnapshotActions:
         _demand_voter(facts)
         demand_filled(facts)
         target = read_target(event, SNAPSHOT_FOLDER)
+        self._update_archiver(juju, facts)
         now_s = time.time()
         second = choose_second(facts.unit, facts.units_known, int(now_s))
         self.context.workload.sleep(second - now_s)
@@ -145,6 +148,15 @@ class SnapshotActions:
         finally:
             copy = say_copy(juju.unit, written.path)
             event.set_results({"snapshot": shown, "copy": copy})
+
+    def _update_archiver(self, juju: JujuFacts, facts: Facts) -> None:
+        """Give the changes after a snapshot the same key and bucket, if this unit archives them.
+
+        An action may come before the hook for a new option, and Juju 4.0 runs none for a reset.
+        """
+        if facts.is_leader and juju.has_settings and not facts.is_dying and facts.restore is None:
+            with suppress(OSError, ProgramFailed):  # the snapshot is wanted all the more
+                keep_archiver(self.context.charm, self.context.workload, facts)
 
     def _save(self, facts: Facts, target: Path, second: int) -> tuple[SnapshotFile, str]:
         """Write a snapshot; return where in the cluster's history it is, too."""
@@ -200,6 +212,7 @@ class SnapshotActions:
         if not facts.engine.is_running:
             raise Retry(f"{juju.unit}, which leads, runs no member")
         workload = self.context.workload
+        self._update_archiver(juju, facts)
         taken, place = self._save(facts, UNVERIFIED_FOLDER, int(time.time()))
         workload.keep_snapshot(taken.path, UNVERIFIED_FOLDER, 1)
         self.context.reconciler.adopt_options(juju)
