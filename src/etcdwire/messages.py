@@ -11,6 +11,7 @@ from __future__ import annotations
 import enum
 
 from etcdwire.data_classes import changeable
+from etcdwire.open_enums import OpenEnum
 from etcdwire.protobuf import ENUMS, Message, of
 
 
@@ -73,17 +74,12 @@ class AlarmAction(enum.IntEnum):
     DEACTIVATE = 2
 
 
-class AlarmType(enum.IntEnum):
+class AlarmType(OpenEnum):
     """Kinds of alarms."""
 
     NONE = 0
     NOSPACE = 1
     CORRUPT = 2
-
-    @classmethod
-    def name_of(cls, number: int, unknown: str = "") -> str:
-        """Members accept other numbers too. Those are called ``unknown``, or else by their digits."""
-        return next((kind.name for kind in cls if kind == number), unknown or str(number))
 
 
 class DowngradeAction(enum.IntEnum):

@@ -7,24 +7,18 @@ Field numbers and names are etcd 3.4's; ``hashedPassword`` and ``AuthStatus`` ar
 
 from __future__ import annotations
 
-import enum
-
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
+from etcdwire.open_enums import OpenEnum
 from etcdwire.protobuf import ENUMS, Message, of
 
 
-class PermissionType(enum.IntEnum):
+class PermissionType(OpenEnum):
     """What a permission lets do."""
 
     READ = 0
     WRITE = 1
     READWRITE = 2
-
-    @classmethod
-    def name_of(cls, number: int) -> str:
-        """Members accept other numbers too. Those are called by their digits."""
-        return next((kind.name for kind in cls if kind == number), str(number))
 
 
 ENUMS["PermissionType"] = PermissionType
