@@ -871,14 +871,19 @@ def test_a_primary_that_was_replaced_without_a_break_is_copied_first(
     assert world.promotions
 
 
+def make_quiet_world(clocks: Callable[[World], None], *, is_etcd: bool) -> World:
+    world = World(0)
+    clocks(world)
+    world.is_quiet, world.is_etcd = True, is_etcd
+    return world
+
+
 @pytest.mark.parametrize("is_etcd", [False, True])
 @pytest.mark.parametrize("effect", ["none yet", "changes stop", "another leader"])
 def test_a_disk_that_fills_in_the_pause_lets_the_primary_go_on_at_once(
     effect: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, is_etcd: bool
 ) -> None:
-    world = World(0)
-    clocks(world)
-    world.is_quiet, world.is_etcd = True, is_etcd
+    world = make_quiet_world(clocks, is_etcd=is_etcd)
     standby, began_s = world.standbys[1], world.now_s
 
     def fill(_: Standby) -> None:
@@ -980,9 +985,7 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also while another promotion has stopped it: what it has more may be wanted."""
-    world = World(0)
-    clocks(world)
-    world.is_quiet, world.is_etcd = True, False
+    world = make_quiet_world(clocks, is_etcd=False)
     standby, primary = world.standbys[1], world.primary
 
     def force(_: Switch) -> None:
@@ -1002,9 +1005,7 @@ def test_one_member_s_word_of_a_retirement_promotes_nobody(
     quorum: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It may have been away since, while its cluster took over again."""
-    world = World(0)
-    clocks(world)
-    world.is_quiet, world.is_etcd = True, False
+    world = make_quiet_world(clocks, is_etcd=False)
     standby, primary, ask = world.standbys[1], world.primary, world.primary.ask
     world.retire_for(standby.cluster)
 
@@ -1050,9 +1051,7 @@ def test_a_retirement_serves_for_one_promotion(
 def test_a_promotion_works_again_at_the_same_revision(
     clocks: Callable[[World], None], *, is_etcd: bool
 ) -> None:
-    world = World(0)
-    clocks(world)
-    world.is_quiet, world.is_etcd = True, is_etcd
+    world = make_quiet_world(clocks, is_etcd=is_etcd)
     standby = world.standbys[1]
     standby.apply(StandbyCommand(StandbyOp.PROMOTE, is_forced=True))
     standby.apply(StandbyCommand(StandbyOp.RETIRE, is_forced=True))
@@ -1065,9 +1064,7 @@ def test_a_promotion_works_again_at_the_same_revision(
 def test_a_promotion_works_through_a_proxy_that_asks_each_member_in_turn(
     members_count: int, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world = World(0)
-    clocks(world)
-    world.is_quiet, world.is_etcd = True, False
+    world = make_quiet_world(clocks, is_etcd=False)
     ask, member_ids = world.primary.ask, cycle(range(members_count))
 
     def ask_next(path: bytes, request: Message, response: type[R]) -> R:

@@ -138,18 +138,29 @@ def emptied_twin(primary: Cluster, folder: Path) -> Iterator[Cluster]:
         twin.kill()
 
 
-@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
-@pytest.mark.parametrize("has_break", [True, False])
-def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
-    engine: str, tmp_path: Path, *, has_break: bool
-) -> None:
-    """It happens in the place of the promotion's first call, and the last change is the same."""
+@contextmanager
+def replaceable_primary(
+    engine: str, tmp_path: Path
+) -> Iterator[tuple[Cluster, Cluster, Switchboard, Cluster]]:
+    """A primary, its twin, the address that leads to either, and a standby that follows there."""
     (tmp_path / "standby").mkdir()
     with (
         Cluster(engine, tmp_path) as primary,
         emptied_twin(primary, tmp_path / "twin") as twin,
         Switchboard(primary.endpoints[0]) as board,
         Cluster("raftkv", tmp_path / "standby", flags=(f"--follow={board.url}",)) as standby,
+    ):
+        yield primary, twin, board, standby
+
+
+@pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
+@pytest.mark.parametrize("has_break", [True, False])
+def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
+    engine: str, tmp_path: Path, *, has_break: bool
+) -> None:
+    """It happens in the place of the promotion's first call, and the last change is the same."""
+    with (
+        replaceable_primary(engine, tmp_path) as (primary, twin, board, standby),
         primary.client() as source,
         twin.client() as restored,
         standby.client() as client,
@@ -169,12 +180,8 @@ def test_a_primary_that_is_replaced_within_a_promotion_is_compared(
 
 def test_no_connection_stays_with_a_former_primary_after_a_copy(tmp_path: Path) -> None:
     """It has fewer revisions, which would look like another restore."""
-    (tmp_path / "standby").mkdir()
     with (
-        Cluster("raftkv", tmp_path) as primary,
-        emptied_twin(primary, tmp_path / "twin") as twin,
-        Switchboard(primary.endpoints[0]) as board,
-        Cluster("raftkv", tmp_path / "standby", flags=(f"--follow={board.url}",)) as standby,
+        replaceable_primary("raftkv", tmp_path) as (primary, twin, board, standby),
         primary.client() as source,
         twin.client() as restored,
         standby.client() as client,
