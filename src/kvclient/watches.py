@@ -63,6 +63,9 @@ class Cursor:
     it adds: 60,000 deletions take it half a minute instead of 0.1 s.
     """
 
+    endpoint = ""
+    """Where a blocking watch has its stream."""
+
     def __init__(
         self,
         key: Text,
@@ -89,8 +92,12 @@ class Cursor:
         self._is_exact = is_exact
         """Whether the next request begins at the next revision itself."""
 
-    def request(self, endpoint: str | None = None) -> bytes:  # noqa: ARG002 - for subclasses
-        """The message that opens the watch at an endpoint."""
+    def move_to(self, endpoint: str) -> None:
+        """Hear where the next request goes."""
+        self.endpoint = endpoint
+
+    def request(self) -> bytes:
+        """The message that opens the watch."""
         self._fragments.clear()
         start = self.next_revision
         self._wanted.start_revision = max(start - 1, 1) if start and not self._is_exact else start
@@ -292,9 +299,10 @@ class Watch:
         limit_s = max(min(self._client.share_s, self.until_s - time.monotonic()), 0.001)
         connection = self._client.dial(limit_s)
         try:
+            self.cursor.move_to(connection.endpoint)
             self._stream_id, stream = connection.open(
                 WATCH_PATH,
-                self.cursor.request(connection.endpoint),
+                self.cursor.request(),
                 end=False,
                 timeout_s=self._client.timeout_s,
                 metadata=(*self._metadata, *NEEDS_LEADER),

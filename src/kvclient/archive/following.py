@@ -86,8 +86,6 @@ class RowCursor(Cursor):
 
     taken: Batch = ([], set())
     """What the last answer had."""
-    endpoint = ""
-    """Where answers come from."""
     _is_new_stream = False
 
     def __init__(self, collector: Collector) -> None:
@@ -95,10 +93,10 @@ class RowCursor(Cursor):
         self._newest = collector.newest
         self.demand_cluster = collector.demand_cluster
 
-    def request(self, endpoint: str | None = None) -> bytes:
+    def request(self) -> bytes:
         """The message that opens the watch, each time at whoever has one of the addresses now."""
         self._is_new_stream = True
-        return super().request(endpoint)
+        return super().request()
 
     def can_begin_there(self, error: CompactedError, version: str) -> bool:  # noqa: ARG002 - see ``Cursor``
         """Never: whatever its version, a server may have that revision from an older etcd, as a standby
@@ -113,7 +111,6 @@ class RowCursor(Cursor):
             DivergedError: the cluster has another history.
             ArchiveError: it is another cluster.
         """
-        self.endpoint = endpoint
         if self._is_new_stream:
             header = decode(m.WatchResponse, body).header
             # etcd's gRPC proxy may name no cluster at first.
@@ -186,11 +183,11 @@ class _CheckedCursor(RowCursor):
         super().__init__(collector)
         self._client = client
 
-    def request(self, endpoint: str | None = None) -> bytes:
+    def move_to(self, endpoint: str) -> None:
+        super().move_to(endpoint)
         self.is_proxied = is_proxy(self._client, endpoint, self._client.share_s)
         self._is_checked = False
         self._wanted.range_end = draw_range_end() if self.is_proxied else ALL_KEYS
-        return super().request(endpoint)
 
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
         if not self._is_checked:

@@ -65,10 +65,10 @@ class _UnmergedCursor(Cursor):
         self._client, self._end = client, end
         self._prefix = b"" if end == b"\0" else key
 
-    def request(self, endpoint: str | None = None) -> bytes:
+    def move_to(self, endpoint: str) -> None:
+        super().move_to(endpoint)
         is_proxied = is_proxy(self._client, endpoint, self._client.share_s)
         self._wanted.range_end = draw_range_end(self._prefix) if is_proxied else self._end
-        return super().request(endpoint)
 
 
 def watch_unmerged(client: Client, key: bytes, end: bytes, start_revision: int) -> Watch:

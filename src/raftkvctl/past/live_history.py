@@ -14,9 +14,9 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
-from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy, watch_unmerged
+from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
 from kvclient.following import where_now
-from kvclient.watches import CompactedError, Watch, orders_progress
+from kvclient.watches import CompactedError, Cursor, Watch, orders_progress
 
 PAGE_KEYS: Final = 10_000
 """Few pages: for each of them the server counts all keys that follow."""
@@ -33,6 +33,26 @@ _TOO_LARGE: Final = (
     TOO_MANY_OPS.message,
     "received message larger than max",
 )
+
+
+class _UnknownProxyError(Exception):
+    """A watch was about to go on at a proxy that may merge it with others, or lose it."""
+
+
+class _WaryCursor(Cursor):
+    """Goes to members, and to one proxy that has told of progress: only ours does."""
+
+    def __init__(
+        self, client: Client, key: bytes, end: bytes, first: int, known_proxy: str
+    ) -> None:
+        super().__init__(key, end, first)
+        self._client, self._known_proxy = client, known_proxy
+
+    def move_to(self, endpoint: str) -> None:
+        super().move_to(endpoint)
+        client = self._client
+        if endpoint != self._known_proxy and is_proxy(client, endpoint, client.share_s):
+            raise _UnknownProxyError
 
 
 def read_header(client: Client, key: bytes) -> m.ResponseHeader:
@@ -82,16 +102,17 @@ def read_changes(
     if max(first, 2) > last:  # the first revision has no change
         return
     is_proxied = is_proxy(client)
-    if _has_progress(client, key, is_proxied=is_proxied):
-        # Only our proxy tells of progress, and it skips nothing.
-        watch = (Watch if is_proxied else watch_unmerged)(client, key, end, first)
-        with _asking_for_progress(watch):
+    telling = _find_progress(client, key, is_proxied=is_proxied)
+    if telling or not is_proxied:
+        # Without progress only the last revision itself shows the end, and it may be any key's.
+        watched = (key, end) if telling else ALL_KEYS
+        watch = Watch(client, *watched)
+        watch.cursor = _WaryCursor(client, *watched, first, telling if is_proxied else "")
+        asking = _asking_for_progress(watch) if telling else contextlib.nullcontext()
+        with contextlib.suppress(_UnknownProxyError), asking:
             yield from _read_until(watch, key, end, last)
-    # Without progress only the last revision itself shows the end, and it may be any key's.
-    elif is_proxied:
-        yield from _read_through_proxy(client, key, end, first, last)
-    else:
-        yield from _read_until(watch_unmerged(client, *ALL_KEYS, first), key, end, last)
+        first = watch.cursor.next_revision
+    yield from _read_through_proxy(client, key, end, first, last)
 
 
 def _read_until(watch: Watch, key: bytes, end: bytes, last: int) -> Iterator[m.Event]:
@@ -122,14 +143,15 @@ def _read_through_proxy(
         first = watch.cursor.next_revision
 
 
-def _has_progress(client: Client, key: bytes, *, is_proxied: bool) -> bool:
-    """Whether requests for progress are answered, and in order: etcd's gRPC proxy drops them."""
+def _find_progress(client: Client, key: bytes, *, is_proxied: bool) -> str:
+    """The endpoint, if it answers requests for progress in order: etcd's gRPC proxy drops them."""
     if not orders_progress(client.status().version):
-        return False
+        return ""
     watch = Watch(client, key)
     watch.until_s = time.monotonic() + PROGRESS_S
     with _asking_for_progress(watch), contextlib.closing(watch.answers()) as answers:
-        return any(not (is_proxied and answer.events) for answer in answers)
+        has_told = any(not (is_proxied and answer.events) for answer in answers)
+    return watch.cursor.endpoint if has_told else ""
 
 
 def find_compacted(client: Client, key: bytes, last: int) -> int:

@@ -105,7 +105,7 @@ def test_an_archiver_asks_the_endpoint_of_its_watch_whether_it_is_a_proxy(site: 
     with site.run_proxy(), FailingOver([*site.cluster.endpoints, *site.urls]) as client:
         cursor = _CheckedCursor(Collector(2), client)
         for endpoint in client.endpoints:
-            cursor.request(endpoint)
+            cursor.move_to(endpoint)
             assert cursor.is_proxied == (endpoint in site.urls)
 
 
@@ -117,13 +117,40 @@ def test_a_watch_that_moves_from_a_member_to_the_proxy_skips_nothing(site: Site)
     ):
         revisions = [proxied.put("a/1", "") for _ in range(1100)]
         watch = watch_unmerged(client, b"a/", b"a0", revisions[0])
-        watch.cursor.request()
+        watch.cursor.move_to(client.endpoints[0])
         client.next_endpoint()
         with closing(proxied.watch("a/", "a0")) as other, closing(watch.events()) as events:
             next(other)
             watch.until_s = time.monotonic() + 30
             found = islice(events, len(revisions))
             assert [event.kv and event.kv.mod_revision for event in found] == revisions
+
+
+@pytest.mark.parametrize("merging", [engine("etcd")])
+@pytest.mark.parametrize("begins_at_proxy", [False, True])
+def test_a_history_that_moves_to_etcds_proxy_is_whole_and_ends(
+    merging: str, begins_at_proxy: bool, tmp_path: Path
+) -> None:
+    """It begins where progress is told, and its last revision is another key's."""
+    ours, theirs = (f"127.0.0.1:{port}" for port in free_ports(2))
+    with Cluster("raftkv", tmp_path, 3) as cluster, ExitStack() as first_proxy:
+        member, flag = cluster.members[0], f"--endpoints={cluster.endpoints[1]}"
+        first_proxy.enter_context(run_proxy("raftkv", ours, tmp_path, flag))
+        first = f"http://{ours}" if begins_at_proxy else cluster.endpoints[0]
+        with (
+            run_proxy(merging, theirs, tmp_path, flag),
+            cluster.client([first]) as writer,
+            cluster.client([f"http://{theirs}"]) as proxied,
+            cluster.client([first, f"http://{theirs}"]) as client,
+        ):
+            revisions = [writer.put("a/1", bytes(20_000)) for _ in range(3500)]
+            changes = read_changes(client, b"a/", b"a0", revisions[0], writer.put("b", ""))
+            with closing(proxied.watch("a/", "a0")) as other, closing(changes):
+                next(other)
+                found = [next(changes).kv.mod_revision]
+                first_proxy.close() if begins_at_proxy else member.kill()
+                found += [event.kv.mod_revision for event in changes]
+    assert found == revisions
 
 
 def test_a_mirror_skips_nothing_beside_another_watch_of_its_prefix(site: Site) -> None:
