@@ -24,8 +24,8 @@ from raftkv.values import NO_MEMBER
 
 SLOTS: Final = 1 << 17
 """2 MiB: a day and a half of a cluster that changes every second."""
-RECENT: Final = 60
-"""In memory as well: the thread that writes may be behind."""
+MARGIN: Final = 60
+"""The oldest slots are not read: they are the next to be written, perhaps while they are read."""
 OFF_S: Final = 0.5
 """A time may be off by so much. What may have been made earlier is late."""
 SLACK_S: Final = 2
@@ -67,7 +67,8 @@ class RevisionTimes:
         """The number of the next slot."""
         self._written = self._next
         """The number behind the last one that the disk took."""
-        self._recent: deque[bytes] = deque(maxlen=RECENT)
+        self._waiting: deque[tuple[int, Moment]] = deque(maxlen=SLOTS)
+        """Numbered moments that the disk has not taken yet. Beyond a whole round the oldest go."""
         self._last = self._read_one(self._next - 1)
         self._is_asking = False
         self._asked_s = self._sure_s = float("-inf")
@@ -79,7 +80,7 @@ class RevisionTimes:
         """The slot after the newest. Up to there revisions grow; behind it is what came before."""
         first = self._read_one(0).revision
         end = bisect_left(range(SLOTS), True, key=lambda n: self._read_one(n).revision < first)
-        # That may be a gap, which a full disk or a power cut has left.
+        # That may be a gap, as a power cut leaves.
         return find_newer_end(self._ring.read(0, SLOTS), self._read_one(end - 1).revision) or end
 
     def _read_one(self, number: int) -> Moment:
@@ -90,6 +91,8 @@ class RevisionTimes:
         """Ask now, and again whenever a second ends."""
         host = self._host
         host.call_later(1.5 - (self._wall_s() + 0.5) % 1, self.look)
+        if self._waiting:  # the disk may have room again
+            self._submit(partial(self._write, self._waiting))
         if self._has_followed():
             self._forget()
         elif not self._is_asking and host.leader_id != NO_MEMBER:
@@ -138,22 +141,25 @@ class RevisionTimes:
 
     def _note(self, moment: Moment) -> None:
         self._last = moment
-        self._recent.append(pack_moment(moment))
-        self._submit(partial(self._write, self._next, moment))
+        self._waiting.append((self._next, moment))
+        self._submit(partial(self._write, self._waiting))
         self._next += 1
 
-    def _write(self, number: int, moment: Moment) -> None:
-        """What follows a refused slot is late: that may keep a valid moment of an earlier round."""
-        is_late = moment.is_late or number != self._written
-        self._ring.write(number, pack_moment(moment._replace(is_late=is_late)))
-        self._written = number + 1
+    def _write(self, waiting: deque[tuple[int, Moment]]) -> None:
+        """Write in order, and skip no slot that is refused: it may tell that the clock was set."""
+        while waiting:
+            number, moment = waiting[0]
+            is_late = moment.is_late or number != self._written
+            self._ring.write(number, pack_moment(moment._replace(is_late=is_late)))
+            self._written = number + 1
+            waiting.popleft()
 
     def _forget(self) -> None:
         """A standby has the revisions of its primary, and does not know when they were made."""
         self._sure_s = float("-inf")
         if self._last.revision:
             self._last = Moment(0, 0)
-            self._recent.clear()
+            self._waiting = deque(maxlen=SLOTS)
             self._next = 0
             self._submit(self._ring.clear)
 
@@ -162,8 +168,12 @@ class RevisionTimes:
         is_late = self._steady_s() - self._sure_s > 1 + OFF_S
         second = self._go_on(int(self._wall_s()))
         present = Moment(second, self._host.machine.kv.revision, is_late)
-        recent = [*self._recent, pack_moment(present)]
-        # The oldest slots are the next to be written: perhaps before they are read.
-        first, end = self._next - SLOTS + RECENT, self._next - len(self._recent)
-        gap = bytes(SLOT_BYTES if self._written < end else 0)
-        return lambda: self._ring.read(first, end) + gap + b"".join(recent)
+        waiting = self._waiting.copy()
+        first, end = self._next - SLOTS + MARGIN, self._next - len(waiting)
+
+        def read() -> bytes:
+            written = self._ring.read(first, end) if first < end else b""
+            moments = (*(moment for _, moment in waiting), present)
+            return written + b"".join(map(pack_moment, moments))
+
+        return read

@@ -16,7 +16,7 @@ from etcdwire.changes.times import SLOT_BYTES, pack_moment, unpack_moments
 from kvclient import ClientTLS
 from kvclient.archive import ArchiveError
 from raftkv.replica.state.standby import Phase, StandbyState
-from raftkv.server.samples.times import RECENT, SLOTS, RevisionTimes
+from raftkv.server.samples.times import MARGIN, SLOTS, RevisionTimes
 from raftkvctl.options import Options
 from raftkvctl.past import noted_times
 from raftkvctl.past.noted_times import SKEW_S, MemberTimes, NotedTimes, find_agreed
@@ -192,10 +192,10 @@ def test_a_full_file_goes_round(tmp_path: Path) -> None:
     member.live(10)
     member.live(3, puts=1)
     known = member.known
-    assert len(known.moments) == SLOTS - RECENT + 1, "the present is not in the file"
-    assert [known.moments[n].revision for n in (0, -2)] == [13 + RECENT, SLOTS + 12]
+    assert len(known.moments) == SLOTS - MARGIN + 1, "the present is not in the file"
+    assert [known.moments[n].revision for n in (0, -2)] == [13 + MARGIN, SLOTS + 12]
     read = member.times.read_later()
-    member.live(RECENT, puts=1)  # before another thread reads the file
+    member.live(MARGIN, puts=1)  # before another thread reads the file
     assert MemberTimes("m1", 1, unpack_moments(read())).moments[0] == known.moments[0]
     assert known.find_revision(NOON - 2 * SLOTS + 1000) == 999
 
@@ -213,28 +213,57 @@ def test_a_damaged_slot_makes_the_next_one_late(member: Member) -> None:
         member.at(20)
 
 
-def test_times_that_a_full_disk_did_not_take_come_from_another_member(tmp_path: Path) -> None:
+def test_times_wait_for_a_full_disk(member: Member) -> None:
+    member.live(10, puts=1)
+    member.is_disk_full = True
+    member.live(200, puts=1)
+    assert member.at(20) == 21
+    member.is_disk_full = False
+    member.live(1)
+    member.start()
+    assert [member.at(second) for second in range(1, 211)] == list(range(2, 212))
+
+
+def test_times_that_went_with_a_restart_come_from_another_member(tmp_path: Path) -> None:
     full, other = Member(tmp_path / "full"), Member(tmp_path / "other")
-    other.live(30 + RECENT, puts=1)
+    other.live(50, puts=1)
     full.live(10, puts=1)
     full.is_disk_full = True
-    full.live(20 + RECENT, puts=1)
+    full.live(20, puts=1)
+    full.start()
+    full.live(20, puts=1)
     assert (full.at(5), full.at(40)) == (6, 41)
     assert not full.known.guess_revision(NOON + 20)
     for second in range(1, 40):
         assert find_agreed([full.known, other.known], NOON + second) == second + 1
 
 
-@pytest.mark.parametrize("is_full_again", [False, True])
-def test_a_restart_goes_on_behind_a_gap(member: Member, is_full_again: bool) -> None:
-    for seconds, is_disk_full in ((250, False), (10, True), (100, False)):
-        member.is_disk_full = is_disk_full
-        member.live(seconds, puts=1)
-    member.is_disk_full = is_full_again
+@pytest.mark.parametrize("is_disk_full", [False, True])
+def test_a_restart_goes_on_behind_a_gap(member: Member, is_disk_full: bool) -> None:
+    member.live(360, puts=1)
+    with member.file.open("r+b") as file:
+        file.seek(251 * SLOT_BYTES)
+        file.write(bytes(10 * SLOT_BYTES))
+    member.is_disk_full = is_disk_full
     member.start()
-    member.live(30 + RECENT, puts=1)
-    assert (member.at(5), member.at(300)) == (6, 301)
-    assert member.known.guess_revision(NOON + 370) == (0 if is_full_again else 371)
+    member.live(90, puts=1)
+    assert (member.at(5), member.at(300), member.at(370)) == (6, 301, 371)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_a_full_disk_hides_no_step_of_the_clock(seed: int, member: Member) -> None:
+    chance = random.Random(seed)
+    revisions: dict[int, set[int]] = {}
+    for _ in range(8):
+        member.is_disk_full = chance.random() < 0.5
+        member.wall_s += chance.choice((0, -150, -20, 20, 150))
+        for _ in range(chance.randrange(1, 150)):
+            revision = member.live(1, chance.randrange(4))
+            revisions.setdefault(int(member.wall_s), set()).add(revision)
+        known = member.known
+        for second, seen in revisions.items():
+            found = known.guess_revision(second)
+            assert not found or seen == {found}
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -251,7 +280,7 @@ def test_no_time_is_wrong_while_a_disk_is_full_now_and_then(seed: int, member: M
             assert known.guess_revision(NOON + second) in (0, revision)
 
 
-@pytest.mark.parametrize(("refused", "later"), [(10, SLOTS - RECENT - 5), (SLOTS + RECENT, 0)])
+@pytest.mark.parametrize(("refused", "later"), [(10, SLOTS - MARGIN - 5), (SLOTS + MARGIN, 1)])
 def test_slots_of_an_earlier_round_do_not_join_later_ones(
     member: Member, refused: int, later: int
 ) -> None:
@@ -261,6 +290,7 @@ def test_slots_of_an_earlier_round_do_not_join_later_ones(
     member.live(refused, puts=1)
     member.is_disk_full = False
     member.live(later, puts=1)
+    member.start()
     known = member.known
     for second in (1000, SLOTS + 1000):
         assert known.guess_revision(NOON + second) in (0, second + 1)
