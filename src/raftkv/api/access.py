@@ -26,6 +26,7 @@ from etcdwire.errors import (
     ApiError,
 )
 from etcdwire.protobuf import DecodeError
+from raftkv.api.audit.lines import AuditedRequest
 from raftkv.api.calls import BodyWriter, Call, Identity, undecodable
 from raftkv.api.host import Host
 from raftkv.auth.rights import Rights
@@ -261,6 +262,8 @@ class GuardedCall:
         self._method.handler(host, self, self._data)
 
     def _again(self) -> None:
+        if isinstance(self._call, AuditedRequest):  # the call itself may end its caller's token
+            self._call.find_user_again()
         try:
             self.run()
         except ApiError as error:

@@ -29,6 +29,7 @@ from raftkv.api.pages.http import (
 from raftkv.api.services import (
     KEEP_ALIVE_GATEWAY,
     OBSERVE_GATEWAY,
+    OBSERVE_PATH,
     SNAPSHOT_GATEWAY,
     SNAPSHOT_PATH,
     UNARY_BY_GATEWAY,
@@ -317,7 +318,7 @@ def _observe(host: Host, request: HttpRequest, reply: HttpReply) -> None:
     caller = caller_of(request.headers, request.common_name)
     observation = Observation(host, _ResultStream(reply, ml.LeaderResponse), caller)
     reply.on_close(observation.close)
-    observation.receive(data)
+    audit_messages(host, observation.receive, OBSERVE_PATH, _sender(host, request))(data)
 
 
 class _AnswerStream(_ResultStream):

@@ -11,7 +11,7 @@ from etcdwire.errors import ApiError, Code
 from etcdwire.messages import LeaseRevokeRequest
 from etcdwire.protobuf import DecodeError, decode
 from etcdwire.usual_txn import read_usual_txn
-from raftkv.api.access import Caller
+from raftkv.api.access import Caller, when_caught_up
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
     NO_SENDER,
@@ -56,6 +56,8 @@ _UNLOGGED: Final = frozenset(
      b"/etcdserverpb.Lease/LeaseKeepAlive"}
 )  # fmt: skip
 """They change nothing and tell nothing, many times a second."""
+ASKED: Final = "asked"
+"""The result of a stream: its line is made before anybody knows whether it is allowed."""
 
 
 def sender_of(host: Host, caller: Caller, remote: str) -> Sender:
@@ -104,8 +106,18 @@ def audit_messages(
     if sink is None or not is_logged(sink, path):
         return handle
 
+    def note(request: AuditedRequest) -> None:
+        request.find_user_again()
+        sink.note(request)
+
     def receive(message: bytes) -> None:
-        sink.note(AuditedRequest(path, message, sender, time.time()))
+        request = AuditedRequest(path, message, sender, time.time())
+        request.error = ASKED
+        request.find_user_again()
+        if request.sender.find_again is not None and host.machine.auth.enabled:
+            when_caught_up(host, partial(note, request))
+        else:
+            sink.note(request)
         handle(message)
 
     return receive
@@ -145,16 +157,15 @@ class _AuditedCall(AuditedRequest):
     def fail(self, error: ApiError) -> None:
         """Answer with an error."""
         self.error = error.message
-        if error.code != Code.UNAVAILABLE:  # else it may still be carried out
-            self.leased = ()
+        may_be_done = error.code == Code.UNAVAILABLE
+        self.leased = sorted(self.leased) if may_be_done else ()
         self.end()
         self.call.fail(error)
 
     def end(self) -> None:
         """Log it."""
         self.ended_s = time.time()
-        if self.sender.find_again is not None:
-            self.sender = self.sender.find_again()
+        self.find_user_again()
         self.sink.note(self)
 
 
@@ -200,7 +211,7 @@ def _keys_of(host: Host, message: bytes) -> Sequence[bytes]:
         lease = host.machine.lessor.leases.get(decode(LeaseRevokeRequest, message).ID)
     except DecodeError:
         return ()
-    return sorted(lease.keys) if lease is not None else ()
+    return tuple(lease.keys) if lease is not None else ()
 
 
 def audit_reply(host: Host, request: HttpRequest, reply: HttpReply) -> HttpReply:
@@ -219,7 +230,6 @@ class _AuditedReply:
         self._request = request
         self._reply = reply
         self._began_s = time.time()
-        self.start = reply.start
         self.send = reply.send
         self.finish = reply.finish
         self.abort = reply.abort
@@ -232,7 +242,17 @@ class _AuditedReply:
         return self._reply.is_open
 
     def respond(self, status: int, headers: Headers, body: bytes) -> None:
-        """Answer, and log path and status: a body may hold values and passwords."""
+        """Answer, and log it."""
+        self._note(status)
+        self._reply.respond(status, headers, body)
+
+    def start(self, status: int, headers: Headers) -> None:
+        """Begin the answer of a watch, and log it."""
+        self._note(status)
+        self._reply.start(status, headers)
+
+    def _note(self, status: int) -> None:
+        """Log path and status: a body may hold values and passwords."""
         request = self._request
         path = f"{request.method} {request.path}".encode("utf-8", "surrogateescape")
         user = _find_user(request, status)
@@ -240,7 +260,6 @@ class _AuditedReply:
         noted.ended_s = time.time()
         noted.error = "" if status < 400 else f"HTTP {status}"
         self._sink.note(noted)
-        self._reply.respond(status, headers, body)
 
 
 def _find_user(request: HttpRequest, status: int) -> str:

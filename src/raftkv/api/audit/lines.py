@@ -46,7 +46,7 @@ class Sender:
         self.user = user
         self.remote = remote
         self.find_again = find_again
-        """Where the user is not known yet: looks again when the request has ended."""
+        """Where the user is not known yet: looks again."""
         self.text = f'"user":{encode_basestring(user)},"remote":{encode_basestring(remote)}'
 
 
@@ -78,6 +78,11 @@ class AuditedRequest:
         """Of an answer that was sent in pieces."""
         self.usual: usual_txn.UsualTxn | None = None
         """What the message says, if it is a transaction of the usual shape."""
+
+    def find_user_again(self) -> None:
+        """Name a user whose login this member has applied only since the request came."""
+        if self.sender.find_again is not None:
+            self.sender = self.sender.find_again()
 
 
 class AuditSink(Protocol):
@@ -161,8 +166,7 @@ def request_of_put(put: EndedPut, ended_s: float) -> AuditedRequest:
     """The same as a request of any kind."""
     _, revision, sender, began_s, message, answer = put
     request = AuditedRequest(PUT, message, sender, began_s)
-    if sender.find_again is not None:
-        request.sender = sender.find_again()
+    request.find_user_again()
     request.ended_s, request.revision, request.answer = ended_s, revision, answer
     return request
 
@@ -310,6 +314,11 @@ def _range(request: AuditedRequest) -> Described:
         **fields,
         "keys": request.streamed_keys or count_rows(request.answer),
     }
+
+
+def _range_stream(request: AuditedRequest) -> Described:
+    asked = decode_range(request.message)
+    return [(asked.key, asked.range_end)], _key_fields(asked.key, asked.range_end)
 
 
 def count_rows(answer: bytes) -> int:
@@ -505,7 +514,7 @@ _DESCRIBED: Final[dict[bytes, Callable[[AuditedRequest], Described]]] = {
         (
             ("Put", _put),
             ("Range", _range),
-            ("RangeStream", _range),
+            ("RangeStream", _range_stream),
             ("DeleteRange", _delete),
             ("Txn", _txn),
             ("Compact", _named(m.CompactionRequest, compacted="revision")),

@@ -1,0 +1,77 @@
+"""Who a line of the audit log names, and what it says of streams, while users are switched on."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdwire import messages as m
+from etcdwire.protobuf import encode
+from raftkv.api import gateway
+from raftkv.api.audit.calls import audit_messages
+from raftkv.api.audit.lines import NO_SENDER
+from raftkv.api.pages import plain
+from raftkv.api.pages.http import HttpRequest
+from raftkv.api.services import RANGE_STREAM_PATH, UNARY_BY_GATEWAY
+from tests.kit.one_member import Laggard, OneMember
+from tests.unit.raftkv.api.test_audit_lines import Reply, Sink
+from tests.unit.raftkv.api.test_auth import secured
+
+TOKEN = "late.5"
+STREAMS = {
+    "/v3/watch": b'{"create_request":{"key":"eA=="}}',
+    "/v3/maintenance/snapshot": b"{}",
+    "/v3/election/observe": b'{"name":"eA=="}',
+}
+BODIES = {
+    "/v3/auth/disable": b"{}",
+    "/v3/auth/user/changepw": b'{"name":"root","password":"new"}',
+    "/v3/kv/put": b'{"key":"eA=="}',
+    **STREAMS,
+}
+
+
+def ask(member: OneMember, path: str) -> dict:
+    """The line of a request with the token, and a certificate of somebody else."""
+    member.audit = sink = Sink(reads=True)
+    headers = {b"authorization": TOKEN.encode()}
+    request = HttpRequest("POST", path, "", headers, BODIES[path], "proxy", "10.0.0.1:5")
+    gateway.handle(member, request, Reply())
+    (line,) = sink.lines()
+    return line
+
+
+@pytest.mark.parametrize("path", BODIES)
+def test_a_login_at_another_member_names_its_user(path: str) -> None:
+    """This one applies it only after the request came, which may then end the token."""
+    member = secured(Laggard)
+    member.news = lambda one: one.machine.tokens.assign(TOKEN, "root")
+    line = ask(member, path)
+    assert (line["user"], line["result"]) == (
+        "root",
+        "ok" if path in UNARY_BY_GATEWAY else "asked",
+    )
+
+
+@pytest.mark.parametrize("path", STREAMS)
+def test_a_stream_that_is_refused_is_not_called_ok(path: str) -> None:
+    member = secured()
+    member.machine.tokens.assign(TOKEN, "u")
+    line = ask(member, path)
+    assert (line["user"], line["result"]) == ("u", "asked")
+
+
+def test_a_streamed_range_is_not_said_to_have_read_no_keys() -> None:
+    member = OneMember()
+    member.audit = sink = Sink(reads=True)
+    receive = audit_messages(member, lambda _: None, RANGE_STREAM_PATH, NO_SENDER)
+    receive(encode(m.RangeRequest(b"a", b"b")))
+    (line,) = sink.lines()
+    assert (line["key"], line["range_end"], line.get("keys")) == ("a", "b", None)
+
+
+@pytest.mark.parametrize("reads", [False, True])
+def test_a_watch_of_version_2_is_a_read(*, reads: bool) -> None:
+    member = OneMember()
+    member.audit = sink = Sink(reads=reads)
+    plain.handle(member, HttpRequest("GET", "/v2/keys/a", "wait=true", {}, b""), Reply())
+    assert [line["method"] for line in sink.lines()] == ["GET /v2/keys/a"] * reads
