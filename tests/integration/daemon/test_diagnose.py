@@ -354,6 +354,15 @@ def full_disk(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator
 
 
 @contextmanager
+def frozen_disk(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
+    """As for a snapshot of the machine."""
+    place = str(directory / cluster.members[leader].name)
+    subprocess.run(["fsfreeze", "--freeze", place], check=True, timeout=30)
+    threading.Timer(4, subprocess.run, (["fsfreeze", "--unfreeze", place],)).start()
+    yield
+
+
+@contextmanager
 def clock_jump(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
     del directory
     member = cluster.members[leader]
@@ -436,6 +445,7 @@ CASES: dict[str, tuple[Callable, str]] = {
     "other programs": (other_programs, "other programs kept the processors of m0 busy"),
     "reader of everything": (reader_of_everything, "clients read much data from m0"),
     "full disk": (full_disk, "the disk of m0 was full"),
+    "frozen disk": (frozen_disk, "the disk of m0 was slow"),
     "clock": (clock_jump, "the clock of m0 differs from the others'"),
     "full quota": (full_quota, "the quota of the database was reached"),
     "frozen": (frozen, "m0 stood still"),
@@ -476,7 +486,7 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
     if name == "clock" and find_library() is None:
         pytest.skip("no libfaketime to be had")
     with ExitStack() as stack:
-        if name == "full disk":
+        if name in ("full disk", "frozen disk"):
             stack.enter_context(small_disk(tmp_path / "m0"))
         cluster = stack.enter_context(cluster_for(name, tmp_path))
         cluster.lead(cluster.members[0])

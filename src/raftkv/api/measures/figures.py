@@ -57,6 +57,11 @@ class Histogram:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
+    def note_peak(self, value: float) -> None:
+        """Take a value for the samples alone."""
+        if value > self.peak:
+            self.peak = value
+
     @property
     def count(self) -> int:
         """How many values there were."""

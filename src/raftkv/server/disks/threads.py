@@ -148,9 +148,12 @@ class LogThread(_Worker):
         return True
 
     def _write(self, writes: Sequence[Persist]) -> None:
+        began = time.monotonic()
         self._wal.write(writes)
+        started = time.monotonic()
+        # A frozen or throttled file system holds up the write, and the sync is fast afterwards.
+        self._durations.note_peak(started - began)
         if any(write.must_sync for write in writes):
-            started = time.monotonic()
             self._wal.sync()
             elapsed = time.monotonic() - started
             self._durations.observe(elapsed)

@@ -6,6 +6,7 @@ import errno
 import os
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -95,3 +96,23 @@ def test_no_small_write_overtakes_one_that_waits_for_space(
     os.close(notify_fd)
     assert log.persisted == 2
     assert len(read_log(tmp_path / "wal")[0].entries) == 1 + len(SMALL[kind].entries)
+
+
+def test_a_write_that_hangs_counts_for_the_samples(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A file system that is frozen for a backup holds up the write, and not the sync."""
+    write, now_s = os.write, 0.0
+
+    def write_late(descriptor: int, data: bytes) -> int:
+        nonlocal now_s
+        now_s = 8.0
+        return write(descriptor, data)
+
+    figures = Figures(new_method_counters())
+    with closing(Wal.create(tmp_path / "wal", Metadata(7, 3))) as wal, monkeypatch.context() as on:
+        log = LogThread(wal, -1, figures.log_sync, deque())
+        on.setattr(os, "write", write_late)
+        on.setattr(time, "monotonic", lambda: now_s)
+        assert log.write_inline([Persist(1, None, [entry(1, 10)], None, must_sync=True)])
+    assert (figures.log_sync.peak, figures.log_sync.total) == (8, 0)
