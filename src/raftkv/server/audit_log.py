@@ -157,7 +157,10 @@ class AuditLog(threading.Thread):
     def _submit(self, lines: str) -> None:
         data = lines.encode("utf-8", "backslashreplace")
         self._noted_bytes += len(data)
-        self._waiting.append(data)
+        if len(data) > BYTES_TOGETHER:  # a file may be full after any of them
+            self._waiting.extend(data.splitlines(keepends=True))
+        else:
+            self._waiting.append(data)
         if not self._is_awake:
             self._is_awake = True
             self._has_work.set()
@@ -255,7 +258,7 @@ class AuditLog(threading.Thread):
         last = former[-1].name.removeprefix(f"{path.name}-") if former else ""
         former.append(path.with_name(f"{path.name}-{next_place(last, time.time())}"))
         path.rename(former[-1])
-        for one in former[: max(len(former) - self._former_max, 0)]:
+        for one in former[: -self._former_max]:  # none for 0
             one.unlink(missing_ok=True)
 
     def _write_all(self) -> bool:

@@ -16,7 +16,7 @@ import pytest
 
 from etcdwire.messages import PutRequest
 from etcdwire.protobuf import encode
-from raftkv.api.audit.lines import NO_SENDER, PUT, AuditedRequest, AuditFilter
+from raftkv.api.audit.lines import LEASE_EXPIRE, NO_SENDER, PUT, AuditedRequest, AuditFilter
 from raftkv.server.audit_files import AuditFiles
 from raftkv.server.audit_log import AuditLog
 from raftkv.server.process.background import NICE
@@ -28,8 +28,8 @@ from tests.kit.waiting import wait_for
 
 
 @contextmanager
-def running(file: Path, size_max: int = 0) -> Iterator[AuditLog]:
-    log = AuditLog(AuditSettings(str(file), AuditFilter(), size_max, former_max=2))
+def running(file: Path, size_max: int = 0, former_max: int = 2) -> Iterator[AuditLog]:
+    log = AuditLog(AuditSettings(str(file), AuditFilter(), size_max, former_max))
     log.begin(lambda _: None)
     try:
         yield log
@@ -102,6 +102,19 @@ def test_a_pipe_is_left_to_its_reader(tmp_path: Path, caplog: pytest.LogCaptureF
         wait_for(lambda: "cannot reopen" in caplog.text, 10, "it has tried again")
         with make() as second:
             wait_for(lambda: b"second" in (second.read() or b""), 10, "the line has waited")
+
+
+def test_a_lease_with_many_keys_fills_many_files_and_0_keeps_all(tmp_path: Path) -> None:
+    ended = AuditedRequest(LEASE_EXPIRE, b"7", NO_SENDER, time.time())
+    ended.leased = [b"%0100d" % number for number in range(40_000)]
+    file = tmp_path / "audit.log"
+    with running(file, size_max=500_000, former_max=0) as log:
+        log.note(ended)
+    log.join()
+    files = [*sorted(tmp_path.glob("audit.log-*")), file]
+    assert max(one.stat().st_size for one in files) < 1_000_000
+    changes = (change for one in files for line in read_lines(one) for change in line["changes"])
+    assert [change["key"].encode() for change in changes] == ended.leased
 
 
 def test_a_link_to_another_disk_outlasts_a_full_file(tmp_path: Path) -> None:

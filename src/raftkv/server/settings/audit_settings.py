@@ -20,7 +20,7 @@ class AuditSettings:
     size_max: int = 0
     """Bytes of one file; 0 for any."""
     former_max: int = 0
-    """Files that were full, and are kept."""
+    """Files that were full, and are kept; 0 for all."""
 
 
 def read_audit_settings(raw: RawConfig) -> AuditSettings | None:

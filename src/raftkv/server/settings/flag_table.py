@@ -136,7 +136,7 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
         Flag("log-outputs", "default", "no effect: default, stderr or stdout"),
         Flag("audit-log", "", "file for a line of JSON per change, or stderr; SIGHUP reopens it"),
         Flag("audit-log-maxsize", 0, "megabytes, then it goes on in a new file; 0: no limit"),
-        Flag("audit-log-maxbackup", 10, "former files that --audit-log-maxsize keeps"),
+        Flag("audit-log-maxbackup", 10, "former files that --audit-log-maxsize keeps; 0: all"),
         Flag("audit-log-reads", False, "log reads, too"),
         Flag("audit-log-prefixes", "", "log only requests for keys below: PREFIX,..."),
         Flag("audit-log-excluded-prefixes", "", "log no requests for keys below: PREFIX,..."),
