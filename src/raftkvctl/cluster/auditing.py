@@ -64,9 +64,7 @@ def add_commands(
     add = command.add_argument
     add("key")
     add("--prefix", action="store_true", help="all keys that begin with it")
-    add(
-        "--since", default="", metavar="TIME", help="how far to look back: 30m, 12h (default: all)"
-    )
+    add("--since", default="", metavar="TIME", help="how far to look back: 30m, 7d (default: all)")
     add("--limit", type=int, default=LISTED, metavar="N", help="only the last N; 0 for all")
     command.set_defaults(run=_audit)
 
@@ -106,20 +104,22 @@ def _order(records: list[dict[str, Any]], clocks: Mapping[str, int]) -> list[dic
         return END_MS
 
     timed = sorted(((find_end_ms(record), record) for record in records), key=itemgetter(0))
-    return _order_by_revisions([record for _, record in timed], [end_ms for end_ms, _ in timed])
+    left_ms = [0, *(one - usual_ms for one in clocks.values() if abs(one - usual_ms) < SKEW_MS)]
+    doubt_ms = SKEW_MS + max(left_ms) - min(left_ms)  # one clock may be ahead, and another behind
+    return _order_by_revisions([one for _, one in timed], [end for end, _ in timed], doubt_ms)
 
 
 def _order_by_revisions(
-    records: Sequence[dict[str, Any]], ends_ms: Sequence[int]
+    records: Sequence[dict[str, Any]], ends_ms: Sequence[int], doubt_ms: int
 ) -> list[dict[str, Any]]:
     """Move each line before those of later revisions whose answers overtook its own.
 
-    It passes none that ended well before it began: a restore takes revisions back.
+    It passes none that ended more than ``doubt_ms`` before it began: a restore takes revisions back.
     """
     revisions = [record.get("revision", 0) for record in records]
     places = list(range(len(records)))
     firsts = [
-        bisect_left(ends_ms, ends_ms[at] - record.get("ms", 0) - SKEW_MS, hi=at)
+        bisect_left(ends_ms, ends_ms[at] - record.get("ms", 0) - doubt_ms, hi=at)
         for at, record in enumerate(records)
     ]
     # Runs of lines that overlap go one by one: across a restore the insertions would be quadratic.

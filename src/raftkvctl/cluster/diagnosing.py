@@ -54,7 +54,7 @@ OLD_SAMPLES: Final = (
 END_MS: Final = 1 << 62
 """Later than any sample, whatever a member's clock says."""
 _UNABLE: Final = "keeps no samples: it runs an earlier version"
-_UNITS: Final = {"s": 1, "m": 60, "h": 3600}
+_UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 
 def add_commands(
@@ -203,7 +203,7 @@ def find_span(since: str, at: str, now_ms: int) -> tuple[int, int]:
         moment = moment if moment.tzinfo else moment.replace(tzinfo=timezone.utc)
         at_ms = int(moment.timestamp() * 1000)
         return at_ms - AROUND_MS, at_ms + AROUND_MS
-    found = re.fullmatch(r"(\d+)([smh])", since)
+    found = re.fullmatch(r"(\d+)([smhd])", since)
     if found is None:
         raise UsageError(f"--since={since!r} is no time: write 30s, 10m or 2h")
     return max(now_ms - int(found[1]) * _UNITS[found[2]] * 1000, 0), now_ms

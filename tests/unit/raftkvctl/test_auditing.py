@@ -65,3 +65,9 @@ def test_a_line_without_a_revision_stays_behind_what_it_followed() -> None:
     late, put, expiry = make_line(9, 9, revision=1), make_line(1, revision=2), make_line(1)
     last = make_line(1, revision=4)
     assert _order([put, expiry, last, late], {"a": 0}) == [late, put, expiry, last]
+
+
+def test_clocks_that_are_a_little_ahead_and_behind_add_up() -> None:
+    clocks = {"a": 900, "b": 0, "c": -900}
+    lines = [make_line(900, 0, "a", revision=1), make_line(-890, 0, "c", revision=2)]
+    assert _order(lines, clocks) == lines

@@ -415,7 +415,7 @@ def test_times() -> None:
     assert find_span(f"{'9' * 20}h", "", 1_000_000) == (0, 1_000_000)
     for at in ("2026-12-18 02:10", "2026-12-18 02:10+00:00", "2026-12-18 03:10+01:00"):
         assert find_span("24h", at, 0) == (1797559500000, 1797560100000)
-    for since, at in (("ten", ""), ("1d", ""), ("24h", "yesterday")):
+    for since, at in (("ten", ""), ("1w", ""), ("24h", "yesterday")):
         with pytest.raises(UsageError, match="is no time: write"):
             find_span(since, at, 0)
 
