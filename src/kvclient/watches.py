@@ -179,6 +179,16 @@ def orders_progress(version: str) -> bool:
     return numbers >= (3, 5, 8) or (3, 4, 25) <= numbers < (3, 5)
 
 
+def defers_progress(version: str) -> bool:
+    """Whether a server that ``orders_progress`` may never answer.
+
+    Up to etcd 3.4.30 and 3.5.12 a request that finds the watch behind waits for its next event, and
+    later ones are ignored.
+    """
+    numbers = _numbers_of(version)
+    return (3, 4, 25) <= numbers < (3, 4, 31) or (3, 5, 8) <= numbers < (3, 5, 13)
+
+
 def _numbers_of(version: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
 

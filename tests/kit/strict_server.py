@@ -13,7 +13,7 @@ from etcdwire.http import grpc
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2 import ServerSession
 from etcdwire.http.http2_head import Delivery, Head
-from etcdwire.protobuf import decode, encode
+from etcdwire.protobuf import Message, decode, encode
 
 GATEWAY_TIMEOUT = encode_headers(((b":status", b"504"), (b"content-type", b"text/html")))
 
@@ -25,6 +25,8 @@ class Line:
         self.number = number
         """0 for the first."""
         self.watches: dict[int, m.WatchRequest] = {}
+        self.paths: dict[int, bytes] = {}
+        """Of the other calls."""
         self._server = server
         self._socket = taken
         self._session = ServerSession(self, server.streams_max)
@@ -63,6 +65,7 @@ class Line:
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
         self._server.calls.append((self.number, stream_id))
+        self.paths[stream_id] = head.path
         self._server.behave(self, stream_id)
 
     def on_reset(self, stream_id: int) -> None:
@@ -73,8 +76,8 @@ class Line:
         body = grpc.frame(encode(m.PutResponse(m.ResponseHeader(revision=7))))
         self._session.send_whole(stream_id, grpc.RESPONSE_HEADERS, body, grpc.TRAILERS_OK)
 
-    def tell(self, stream_id: int, *answers: m.WatchResponse) -> None:
-        """As a member that serves a watch for a while."""
+    def tell(self, stream_id: int, *answers: Message) -> None:
+        """As a member that serves a watch for a while, or gives one answer to a call."""
         body = b"".join(grpc.frame(encode(answer)) for answer in answers)
         self._session.send_whole(stream_id, grpc.RESPONSE_HEADERS, body, grpc.TRAILERS_OK)
 

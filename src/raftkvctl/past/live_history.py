@@ -16,12 +16,16 @@ from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
 from kvclient.following import where_now
-from kvclient.watches import CompactedError, Cursor, Watch, orders_progress
+from kvclient.watches import CompactedError, Cursor, Watch, defers_progress, orders_progress
 
 PAGE_KEYS: Final = 10_000
 """Few pages: for each of them the server counts all keys that follow."""
 ASK_PAUSE_S: Final = 0.05
 """Between two requests for progress: a server does not answer one while the watch is behind."""
+CATCH_UP_S: Final = 0.2
+"""Before the first request to an etcd that ``defers_progress``: it serves old revisions every 0.1 s."""
+PAUSES_MAX: Final = 5
+"""After so many of those its watch is replaced by one that waits twice as long."""
 PROGRESS_S: Final = 5.0
 """Who has not answered a request for progress by then counts as one who never does."""
 ALL_KEYS: Final = (b"\0", b"\0")
@@ -101,18 +105,26 @@ def read_changes(
     """
     if max(first, 2) > last:  # the first revision has no change
         return
-    is_proxied = is_proxy(client)
-    telling = _find_progress(client, key, is_proxied=is_proxied)
-    if telling or not is_proxied:
+    is_proxied, catch_up_s = is_proxy(client), CATCH_UP_S
+    while first <= last:
+        version = client.status().version
+        telling = _find_progress(client, key, version, is_proxied=is_proxied)
+        if is_proxied and not telling:
+            yield from _read_through_proxy(client, key, end, first, last)
+            return
         # Without progress only the last revision itself shows the end, and it may be any key's.
         watched = (key, end) if telling else ALL_KEYS
-        watch = Watch(client, *watched)
+        watch, pause_s = Watch(client, *watched), ASK_PAUSE_S
         watch.cursor = _WaryCursor(client, *watched, first, telling if is_proxied else "")
-        asking = _asking_for_progress(watch) if telling else contextlib.nullcontext()
-        with contextlib.suppress(_UnknownProxyError), asking:
-            yield from _read_until(watch, key, end, last)
+        if telling and defers_progress(version):
+            pause_s, catch_up_s = catch_up_s, 2 * catch_up_s
+            watch.until_s = time.monotonic() + PAUSES_MAX * pause_s
+        try:
+            with _asking_for_progress(watch, pause_s) if telling else contextlib.nullcontext():
+                yield from _read_until(watch, key, end, last)
+        except _UnknownProxyError:
+            is_proxied = True
         first = watch.cursor.next_revision
-    yield from _read_through_proxy(client, key, end, first, last)
 
 
 def _read_until(watch: Watch, key: bytes, end: bytes, last: int) -> Iterator[m.Event]:
@@ -143,9 +155,9 @@ def _read_through_proxy(
         first = watch.cursor.next_revision
 
 
-def _find_progress(client: Client, key: bytes, *, is_proxied: bool) -> str:
+def _find_progress(client: Client, key: bytes, version: str, *, is_proxied: bool) -> str:
     """The endpoint, if it answers requests for progress in order: etcd's gRPC proxy drops them."""
-    if not orders_progress(client.status().version):
+    if not orders_progress(version):
         return ""
     watch = Watch(client, key)
     watch.until_s = time.monotonic() + PROGRESS_S
@@ -194,11 +206,11 @@ def told_to_repeat() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _asking_for_progress(watch: Watch) -> Iterator[None]:
+def _asking_for_progress(watch: Watch, pause_s: float = ASK_PAUSE_S) -> Iterator[None]:
     is_over = threading.Event()
 
     def ask() -> None:
-        while not is_over.wait(ASK_PAUSE_S):
+        while not is_over.wait(pause_s):
             watch.request_progress()
 
     threading.Thread(target=ask, daemon=True).start()

@@ -153,6 +153,26 @@ def test_a_history_that_moves_to_etcds_proxy_is_whole_and_ends(
     assert found == revisions
 
 
+def test_a_history_that_moves_between_our_proxies_ends(tmp_path: Path) -> None:
+    """Its last revision is outside their namespace, so only progress tells of it."""
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+    with Cluster("raftkv", tmp_path) as cluster, ExitStack() as first_proxy:
+        flags = f"--endpoints={cluster.endpoints[0]}", "--namespace=team/"
+        first_proxy.enter_context(run_proxy("raftkv", first, tmp_path, *flags))
+        with (
+            run_proxy("raftkv", second, tmp_path, *flags),
+            cluster.client() as writer,
+            cluster.client([f"http://{first}", f"http://{second}"]) as client,
+        ):
+            revisions = [writer.put("team/a", bytes(20_000)) for _ in range(3500)]
+            changes = read_changes(client, b"a", b"", revisions[0], writer.put("b", ""))
+            with closing(changes):
+                found = [next(changes).kv.mod_revision]
+                first_proxy.close()
+                found += [event.kv.mod_revision for event in changes]
+    assert found == revisions
+
+
 def test_a_mirror_skips_nothing_beside_another_watch_of_its_prefix(site: Site) -> None:
     command = [
         sys.executable, "-m", "raftkvctl", "--endpoints", *site.urls, "make-mirror",

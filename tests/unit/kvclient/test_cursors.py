@@ -10,6 +10,7 @@ from kvclient.watches import (
     ALL_WATCHES,
     CompactedError,
     Cursor,
+    defers_progress,
     keeps_deletions,
     orders_progress,
 )
@@ -97,3 +98,8 @@ def test_versions_that_answer_requests_for_progress_in_order(
     version: str, is_ordered: bool
 ) -> None:
     assert orders_progress(version) == is_ordered
+
+
+def test_versions_that_put_requests_for_progress_off() -> None:
+    assert all(map(defers_progress, ("3.4.25", "3.4.30", "3.5.8", "3.5.12")))
+    assert not any(map(defers_progress, ("3.4.24", "3.4.31", "3.5.7", "3.5.13", "3.6.0", "")))
