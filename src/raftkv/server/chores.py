@@ -64,7 +64,7 @@ class Chores:
         self._busy: set[str] = set()
         """Chores whose proposal is under way."""
         machine = host.machine
-        self._checked_auth_revisions = (machine.auth.revision, machine.v2_auth.revision)
+        self._checked_auth = (machine.auth, machine.auth.revision, machine.v2_auth.revision)
         self._sweep_tokens_at_ms = 0
         self._led_at_ms = monotonic_ms()
         self._progress_at_ms = self._led_at_ms + config.progress_ms
@@ -133,11 +133,15 @@ class Chores:
             self._propose("v2", encode_expire(host.now_ms), partial(audit_expired, host.audit))
 
     def follow_auth(self) -> None:
-        """End calls whose permission is gone: before they are told what was written since."""
+        """End calls whose permission is gone: before they are told what was written since.
+
+        Users that replace those of a standby may differ at the same revision: etcd switches auth on
+        without a new one, and a primary that was restored counts again.
+        """
         machine = self._host.machine
-        revisions = (machine.auth.revision, machine.v2_auth.revision)
-        if revisions != self._checked_auth_revisions:
-            self._checked_auth_revisions = revisions
+        auth = (machine.auth, machine.auth.revision, machine.v2_auth.revision)
+        if auth != self._checked_auth:
+            self._checked_auth = auth
             for stream in list(self._host.watch_streams):
                 notify_listener(stream, lambda one: one.recheck())
 

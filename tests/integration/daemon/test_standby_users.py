@@ -97,6 +97,25 @@ def test_a_standby_asks_for_users_when_its_primary_does(
         assert "auth store is old" not in standby.members[0].log.read_text()
 
 
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_watch_without_a_user_ends_when_the_standby_asks_for_users(
+    engine: str, tmp_path: Path
+) -> None:
+    """etcd does not count it as a change of users that auth is switched on."""
+    with (
+        pair(engine, tmp_path, "password") as (primary, standby),
+        standby.client() as nobody,
+        closing(nobody.watch("secret", timeout_s=20)) as answers,
+    ):
+        assert next(answers).created
+        with primary.client(**ROOT) as source:
+            source.auth_enable()
+        wait_for(lambda: promote(standby) == 0, 20, "it takes over")
+        with standby.client(**ROOT) as client:
+            client.put("secret", "1")
+        assert "permission denied" in next(answers).cancel_reason
+
+
 @pytest.mark.parametrize("engine", ENGINES[1:])
 def test_a_standby_says_that_it_may_not_ask_for_users(engine: str, tmp_path: Path) -> None:
     """For a watch of an etcd the right to read is enough."""
