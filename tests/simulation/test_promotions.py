@@ -503,8 +503,8 @@ class World:
         return self.primary.ask(path, request, response) if answer is None else answer
 
     def read_users(self, _: Path) -> list[m.KeyValue]:
-        """Those in a snapshot of any member."""
-        is_stale = not self.is_quiet and self.chance.random() < self.stale_share
+        """Those in a snapshot of any member. Few are fetched, so the stale one gets more of them."""
+        is_stale = not self.is_quiet and self.chance.random() < 2 * self.stale_share
         member = self.stale if is_stale else self.primary
         return [m.KeyValue(key, value=row) for key, row in member.machine.auth.rows()]
 
@@ -869,6 +869,36 @@ def test_a_primary_that_was_replaced_without_a_break_is_copied_first(
     standby.promote()
     world.settle()
     assert world.promotions
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+@pytest.mark.parametrize("ahead_count", [0, 2])
+@pytest.mark.parametrize("ours", range(4))
+@pytest.mark.parametrize("theirs", range(6))
+def test_no_compaction_hides_that_the_primary_was_replaced(
+    ours: int, theirs: int, ahead_count: int, clocks: Callable[[World], None], *, is_etcd: bool
+) -> None:
+    """Both have compacted at any revision, and the former one's changes still arrive."""
+    world = make_quiet_world(clocks, is_etcd=is_etcd)
+    standby, former, new = world.standbys[1], world.primary, Cluster(1, world.chance)
+    for cluster, value, compacted, more in (
+        (former, b"old", ours, 0),
+        (new, b"new", theirs, ahead_count),
+    ):
+        for key in (b"k", *[b"heartbeat"] * (1 + more)):
+            cluster.must("Put", m.PutRequest(key, value * (key == b"k")), m.PutResponse)
+        if cluster is former:
+            standby.follow()
+        if compacted := min(compacted, cluster.machine.kv.revision):
+            cluster.must("Compact", m.CompactionRequest(compacted), m.CompactionResponse)
+        world.compacted = compacted
+        if cluster is former:
+            standby.look()
+    world.primary, stopped_at = new, len(new.log)
+    standby.promote()
+    assert standby.phase == Phase.FOLLOWING
+    assert standby.progress.differences
+    assert len(new.log) == stopped_at, "it was stopped"
 
 
 def make_quiet_world(clocks: Callable[[World], None], *, is_etcd: bool) -> World:

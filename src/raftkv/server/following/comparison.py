@@ -173,7 +173,8 @@ class Histories:
             raise NotAppliedError("a compaction is not here yet")
         ours = self._hash_here()
         theirs = self._ask(_HASH, m.HashKVRequest(ours.revision), m.HashKVResponse)
-        if max(theirs.compact_revision, 0) != max(ours.compact_revision, 0):
+        # One at revision 1 takes no row away, so no look finds it and no hash shows it.
+        if max(theirs.compact_revision, 1) != max(ours.compact_revision, 1):
             raise NotAppliedError("a compaction came between")
         if theirs.hash == ours.value:
             return ""

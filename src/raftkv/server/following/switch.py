@@ -11,6 +11,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from etcdwire.errors import ApiError, Code, RequestError
@@ -51,6 +52,8 @@ CATCH_UP_S: Final = 15.0
 COMPARISON_S: Final = 10.0
 OWN_COMPARISON_S: Final = 3.0
 """Each attempt compares for so long, and waits as long for an answer: a large store would take minutes."""
+OWN_COMPARISONS_MAX: Final = 3
+"""If they fail before that time is over: a primary may compact more often than it can be compared."""
 READY_S: Final = 0.5
 """The primary is stopped once a revision that it has named is here so soon after its answer."""
 LOOK_EVERY_S: Final = 0.005
@@ -84,6 +87,10 @@ _LOG: Final = logging.getLogger("raftkv.following")
 
 class _ReplacedError(Exception):
     """This member leads no more, and has not begun: who asked goes to the next leader."""
+
+
+def _has_passed(deadline_s: float) -> bool:
+    return time.monotonic() >= deadline_s
 
 
 class Switch(threading.Thread):
@@ -249,23 +256,29 @@ class Switch(threading.Thread):
         """Compare with who will get the stop, as far as that is quickly done.
 
         No break tells of a primary that was replaced while the connection for changes hangs, or while a
-        load balancer keeps that with the former one.
+        load balancer keeps that with the former one. If it has compacted the revision that is here, both
+        are compared once this standby has drawn level: the former one's changes may bring it that far.
 
         Raises:
-            NotAppliedError: it has another history; a new copy follows.
+            NotAppliedError: it has another history, and a new copy follows; or see ``_draw_level``.
         """
-        deadline = time.monotonic() + OWN_COMPARISON_S
-        histories = Histories(
-            self._host, self._lookout.source, lambda: time.monotonic() > deadline, OWN_COMPARISON_S
-        )
-        try:
-            difference = histories.find_difference()
-        except (KvClientError, NotAppliedError) as error:
-            _LOG.debug("comparing with the primary: %s", error)
+        for count in range(OWN_COMPARISONS_MAX):
+            if count:
+                self._draw_level()
+                self._lookout.look(is_whole=True)  # brings the compaction
+            is_over = partial(_has_passed, time.monotonic() + OWN_COMPARISON_S)
+            histories = Histories(self._host, self._lookout.source, is_over, OWN_COMPARISON_S)
+            try:
+                difference = histories.find_difference()
+            except (KvClientError, NotAppliedError) as error:
+                _LOG.debug("comparing with the primary: %s", error)
+                if is_over() or self._has_taken_over():
+                    return
+                continue
+            if difference:
+                self._progress.ask_for_copy(self._number, difference)
+                raise NotAppliedError(f"{difference}: see `standby status`")
             return
-        if difference:
-            self._progress.ask_for_copy(self._number, difference)
-            raise NotAppliedError(f"{difference}: see `standby status`")
 
     def _demand_primary(self) -> None:
         """What seems an etcd may be a raftkvd behind etcd's proxy, which takes alarms in any part.
