@@ -161,6 +161,7 @@ class Source:
         a token from before: it waits for the entry that the token names.
         """
         if isinstance(error, Unavailable):
+            self.client.close()  # if one connection hung, one that was idle may hang as long
             self.client.next_endpoint()
         if isinstance(error, Unavailable | RequestError):
             with contextlib.suppress(KvClientError):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
 from etcdwire.messages import WatchRequest
 from etcdwire.protobuf import decode
+from kvclient import Unavailable
 from raftkv.server.following.source import ALL_KEYS, Source
 from raftkv.server.settings.following import FollowSettings
 
@@ -36,3 +38,13 @@ def test_no_proxy_can_merge_a_search_for_compactions_with_another_watch() -> Non
     for _ in range(2):
         source.find_compacted(5)
     assert len(source.watched - {ALL_KEYS}) == 2
+
+
+def test_no_attempt_after_a_hang_uses_a_connection_from_before() -> None:
+    """A firewall that has forgotten one has forgotten all, and each would cost ten seconds."""
+    done: list[str] = []
+    source: Any = Compacted()
+    names = ("close", "next_endpoint", "log_in_again")
+    source.client = SimpleNamespace(**{name: partial(done.append, name) for name in names})
+    source.recover(Unavailable("no answer"))
+    assert done.index("close") < done.index("log_in_again")
