@@ -72,7 +72,9 @@ class RevisionTimes:
         self._last = self._read_one(self._next - 1)
         self._is_asking = False
         self._asked_s = self._sure_s = float("-inf")
-        self._offset_s = wall_s() - steady_s()
+        self._compared_s = steady_s()
+        self._offset_s = wall_s() - self._compared_s
+        """Between the two clocks, when they were last compared."""
         self._part = host.machine.standby.number, host.machine.standby.promoted_at
         """Of the cluster, at the last look."""
 
@@ -127,12 +129,15 @@ class RevisionTimes:
         is_late = wall_s - (now_s - self._sure_s) < second - OFF_S
         if abs(wall_s - now_s - self._offset_s) > SLACK_S:  # the clock was set
             self._note(Moment(round(now_s + self._offset_s) - 1, revision, is_late))
+            earliest = round(wall_s - (now_s - self._compared_s))
+            if earliest < second:  # at any time while there was no leader
+                self._note(Moment(earliest - 1, revision, is_late=True))
             self._note(Moment(second, revision, is_late=True))
         elif second < self._last.second:  # it was set back while this member was stopped
             self._note(Moment(second, revision, is_late=True))
         elif revision > self._last.revision:
             self._note(Moment(second, revision, is_late))
-        self._sure_s, self._offset_s = self._asked_s, wall_s - now_s
+        self._sure_s, self._compared_s, self._offset_s = self._asked_s, now_s, wall_s - now_s
 
     def _go_on(self, second: int) -> int:
         """A second that is not before the last one, unless the clock was set."""
@@ -165,15 +170,22 @@ class RevisionTimes:
 
     def read_later(self) -> Callable[[], bytes]:
         """What reads all slots, on any thread."""
-        is_late = self._steady_s() - self._sure_s > 1 + OFF_S
-        second = self._go_on(int(self._wall_s()))
-        present = Moment(second, self._host.machine.kv.revision, is_late)
+        present = self._list_present()
         waiting = self._waiting.copy()
         first, end = self._next - SLOTS + MARGIN, self._next - len(waiting)
 
         def read() -> bytes:
             written = self._ring.read(first, end) if first < end else b""
-            moments = (*(moment for _, moment in waiting), present)
+            moments = (*(moment for _, moment in waiting), *present)
             return written + b"".join(map(pack_moment, moments))
 
         return read
+
+    def _list_present(self) -> list[Moment]:
+        """This second, and the one before if its end is not noted yet."""
+        wall_s, unsure_s = self._wall_s(), self._steady_s() - self._sure_s
+        second, revision = int(wall_s), self._host.machine.kv.revision
+        is_late = unsure_s > 1 + OFF_S
+        is_due = not is_late and wall_s - unsure_s < second - OFF_S
+        seconds = (second - 1, second) if is_due else (second,)
+        return [Moment(self._go_on(one), revision, is_late) for one in seconds]

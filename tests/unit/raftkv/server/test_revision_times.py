@@ -175,6 +175,28 @@ def test_a_clock_that_is_set_back_shows_without_a_change(member: Member, is_stop
         member.at(70)
 
 
+@pytest.mark.parametrize("puts", [0, 1])
+def test_a_clock_that_is_set_back_shows_after_a_long_time_without_a_leader(
+    member: Member, puts: int
+) -> None:
+    member.live(100, puts=1)
+    member.is_cut_off = True
+    member.wall_s -= 50
+    member.live(200, puts)
+    member.is_cut_off = False
+    last = member.live(100, puts=1)
+    assert (member.at(20), member.at(349)) == (21, last - 1)
+    assert not any(member.known.guess_revision(NOON + second) for second in range(51, 250))
+
+
+def test_a_second_that_has_just_begun_is_right_before_it_is_noted(member: Member) -> None:
+    member.live(10, puts=1)
+    member.is_cut_off = True
+    last = member.live(1, puts=5)
+    assert member.at(11) == last
+    assert member.known.find_moment(last) == Moment(NOON + 10, last)
+
+
 def test_a_small_correction_changes_nothing(member: Member) -> None:
     member.live(10, puts=1)
     member.wall_s -= 0.9
@@ -251,13 +273,15 @@ def test_a_restart_goes_on_behind_a_gap(member: Member, is_disk_full: bool) -> N
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_full_disk_hides_no_step_of_the_clock(seed: int, member: Member) -> None:
+def test_no_full_disk_or_outage_hides_a_step_of_the_clock(seed: int, member: Member) -> None:
     chance = random.Random(seed)
     revisions: dict[int, set[int]] = {}
     for _ in range(8):
         member.is_disk_full = chance.random() < 0.5
         member.wall_s += chance.choice((0, -150, -20, 20, 150))
-        for _ in range(chance.randrange(1, 150)):
+        outage_s = chance.choice((0, 0, 10, 200))
+        for elapsed_s in range(outage_s + chance.randrange(1, 150)):
+            member.is_cut_off = elapsed_s < outage_s
             revision = member.live(1, chance.randrange(4))
             revisions.setdefault(int(member.wall_s), set()).add(revision)
         known = member.known
