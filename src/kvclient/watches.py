@@ -346,7 +346,8 @@ class Watch:
     def request_progress(self) -> None:
         """Ask how far the stream is, from any thread; answered by an answer without events.
 
-        The revision of its header is one up to which all changes have come.
+        The revision of its header is one up to which all changes have come. A server that
+        ``defers_progress`` may not answer before the next change.
         """
         connection = self._connection
         if connection is not None:
