@@ -15,7 +15,7 @@ refuse first makes sure that it knows what was decided so far (``when_caught_up`
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from etcdwire.errors import (
@@ -301,6 +301,13 @@ class GuardedCall:
             self._again()
         else:
             self._call.fail(error)
+
+
+def note_deleted(call: Call, keys: Sequence[bytes]) -> None:
+    """Tell the audit log which keys a call has deleted, before it is answered."""
+    own = call.unguarded if isinstance(call, GuardedCall) else call
+    if isinstance(own, AuditedRequest):
+        own.deleted = keys
 
 
 def dispatch(

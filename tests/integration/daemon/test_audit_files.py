@@ -106,7 +106,7 @@ def test_a_pipe_is_left_to_its_reader(tmp_path: Path, caplog: pytest.LogCaptureF
 
 def test_a_lease_with_many_keys_fills_many_files_and_0_keeps_all(tmp_path: Path) -> None:
     ended = AuditedRequest(LEASE_EXPIRE, b"7", NO_SENDER, time.time())
-    ended.leased = [b"%0100d" % number for number in range(40_000)]
+    ended.deleted = [b"%0100d" % number for number in range(40_000)]
     file = tmp_path / "audit.log"
     with running(file, size_max=500_000, former_max=0) as log:
         log.note(ended)
@@ -114,7 +114,7 @@ def test_a_lease_with_many_keys_fills_many_files_and_0_keeps_all(tmp_path: Path)
     files = [*sorted(tmp_path.glob("audit.log-*")), file]
     assert max(one.stat().st_size for one in files) < 1_000_000
     changes = (change for one in files for line in read_lines(one) for change in line["changes"])
-    assert [change["key"].encode() for change in changes] == ended.leased
+    assert [change["key"].encode() for change in changes] == ended.deleted
 
 
 def test_a_link_to_another_disk_outlasts_a_full_file(tmp_path: Path) -> None:

@@ -83,7 +83,7 @@ def audit(host: Host, call: Call, path: bytes, message: bytes, sender: Sender) -
     audited.sink = sink
     audited.call = call
     if path == _LEASE_REVOKE:
-        audited.leased = _keys_of(host, message)
+        audited.deleted = _keys_of(host, message)
     return audited
 
 
@@ -158,7 +158,7 @@ class _AuditedCall(AuditedRequest):
         """Answer with an error."""
         self.error = error.message
         may_be_done = error.code == Code.UNAVAILABLE
-        self.leased = sorted(self.leased) if may_be_done else ()
+        self.deleted = sorted(self.deleted) if may_be_done else ()
         self.end()
         self.call.fail(error)
 
@@ -287,7 +287,7 @@ class AuditedExpiry:
             return
         text = " ".join(map(str, result.lease_ids)).encode()
         ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
-        ended.leased = result.keys
+        ended.deleted = result.keys
         self._sink.note(ended)
 
     def ready(self) -> None:

@@ -57,7 +57,7 @@ class AuditedRequest:
     """One request; what follows ``began_s`` is set when it has ended."""
 
     __slots__ = (
-        "answer", "began_s", "ended_s", "error", "leased", "message", "path", "revision", "sender",
+        "answer", "began_s", "deleted", "ended_s", "error", "message", "path", "revision", "sender",
         "streamed_bytes", "streamed_keys", "usual",
     )  # fmt: skip
 
@@ -72,8 +72,8 @@ class AuditedRequest:
         self.revision = 0
         """Where it is known without the answer."""
         self.error = ""
-        self.leased: Sequence[bytes] = ()
-        """Keys that were deleted with their lease."""
+        self.deleted: Sequence[bytes] = ()
+        """Keys that went with a lease, a lock or leadership: no answer tells of them."""
         self.streamed_bytes = self.streamed_keys = 0
         """Of an answer that was sent in pieces."""
         self.usual: usual_txn.UsualTxn | None = None
@@ -171,12 +171,12 @@ def request_of_put(put: EndedPut, ended_s: float) -> AuditedRequest:
     return request
 
 
-def _split_leased(request: AuditedRequest) -> Iterator[AuditedRequest]:
+def _split_deleted(request: AuditedRequest) -> Iterator[AuditedRequest]:
     """An end of leases as several, with some of the keys each."""
-    for start in range(0, len(request.leased), LISTED_MAX):
+    for start in range(0, len(request.deleted), LISTED_MAX):
         part = AuditedRequest(request.path, request.message, request.sender, request.began_s)
         part.ended_s, part.answer, part.error = request.ended_s, request.answer, request.error
-        part.leased = request.leased[start : start + LISTED_MAX]
+        part.deleted = request.deleted[start : start + LISTED_MAX]
         yield part
 
 
@@ -191,8 +191,8 @@ class AuditLines:
 
     def line(self, request: AuditedRequest) -> str:
         """One line of JSON; empty when the filter leaves the request out."""
-        if len(request.leased) > LISTED_MAX:
-            return "".join(map(self.line, _split_leased(request)))
+        if len(request.deleted) > LISTED_MAX:
+            return "".join(map(self.line, _split_deleted(request)))
         if not self._filter.has_user(request.sender.user):
             return ""
         details = self._describe(request)
@@ -411,12 +411,12 @@ def _lease(request: AuditedRequest) -> Described:
     else:
         leases = [decode(m.LeaseRevokeRequest, request.message).ID]
     fields: dict[str, Any] = {"leases": [f"{lease:016x}" for lease in leases]}
-    if request.leased:
+    if request.deleted:
         fields["changes"] = [
-            {"method": "DeleteRange", **_key_fields(key)} for key in request.leased
+            {"method": "DeleteRange", **_key_fields(key)} for key in request.deleted
         ]
-        fields["keys"] = 0 if request.error else len(request.leased)
-    return [(key, b"") for key in request.leased], fields
+        fields["keys"] = 0 if request.error else len(request.deleted)
+    return [(key, b"") for key in request.deleted], fields
 
 
 def _lock(request: AuditedRequest) -> Described:
@@ -439,13 +439,18 @@ def _place_below(name: bytes, key: bytes) -> Described:
 
 def _unlock(request: AuditedRequest) -> Described:
     key = decode(ml.UnlockRequest, request.message).key
-    return [(key, b"")], _key_fields(key)
+    return [(key, b"")], {**_key_fields(key), "keys": len(request.deleted)}
 
 
 def _as_leader(request: AuditedRequest) -> Described:
     """Both requests begin with the leader's key."""
     leader = decode(ml.ResignRequest, request.message).leader or ml.LeaderKey()
     return [(leader.key, b"")], _key_fields(leader.key)
+
+
+def _resign(request: AuditedRequest) -> Described:
+    ranges, fields = _as_leader(request)
+    return ranges, {**(fields or {}), "keys": len(request.deleted)}
 
 
 def _watch(request: AuditedRequest) -> Described:
@@ -553,6 +558,6 @@ _DESCRIBED: Final[dict[bytes, Callable[[AuditedRequest], Described]]] = {
     **_paths("v3lockpb.Lock", (("Lock", _lock), ("Unlock", _unlock))),
     **_paths(
         "v3electionpb.Election",
-        (("Campaign", _campaign), ("Proclaim", _as_leader), ("Resign", _as_leader)),
+        (("Campaign", _campaign), ("Proclaim", _as_leader), ("Resign", _resign)),
     ),
 }

@@ -9,8 +9,7 @@ from etcdwire import messages as m
 from etcdwire.errors import ApiError, Code, RequestError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import DecodeError, decode_request, encode, encode_varint
-from raftkv.api.access import Caller, GuardedCall, Level, admit
-from raftkv.api.audit.lines import AuditedRequest
+from raftkv.api.access import Caller, Level, admit, note_deleted
 from raftkv.api.calls import (
     AlteredCall,
     Call,
@@ -60,9 +59,8 @@ class _RevokeWaiter(WriteWaiter):
     __slots__ = ()
 
     def applied(self, result: object) -> None:
-        call = self._call.unguarded if isinstance(self._call, GuardedCall) else self._call
-        if isinstance(result, Revoked) and isinstance(call, AuditedRequest):
-            call.leased = result.keys
+        if isinstance(result, Revoked):
+            note_deleted(self._call, result.keys)
         super().applied(result)
 
 

@@ -23,7 +23,7 @@ from etcdwire import messages_lock as ml
 from etcdwire.errors import PERMISSION_DENIED, USER_EMPTY, ApiError, Code, RequestError
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import decode, decode_request, encode
-from raftkv.api.access import Caller, identify
+from raftkv.api.access import Caller, identify, note_deleted
 from raftkv.api.calls import (
     UNREAD_BYTES_MAX,
     BodyWriter,
@@ -370,7 +370,9 @@ def unlock(host: Host, call: Call, data: bytes) -> None:
     request = decode_request(ml.UnlockRequest, data)
 
     def deleted(body: bytes) -> None:
-        call.ok(encode(ml.UnlockResponse(decode(m.DeleteRangeResponse, body).header)))
+        answer = decode(m.DeleteRangeResponse, body)
+        note_deleted(call, [request.key] if answer.deleted else [])
+        call.ok(encode(ml.UnlockResponse(answer.header)))
 
     v3_kv.delete_range(host, _Step(call, deleted), encode(m.DeleteRangeRequest(request.key)))
 
@@ -422,9 +424,13 @@ def resign(host: Host, call: Call, data: bytes) -> None:
     if leader is None:
         raise _MISSING_LEADER.copy()
     delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(leader.key))
-    _as_leader(
-        host, call, leader, delete, lambda done: call.ok(encode(ml.ResignResponse(done.header)))
-    )
+
+    def then(answer: m.TxnResponse) -> None:
+        is_deleted = answer.succeeded and leader.rev  # 0 is the revision of a missing key
+        note_deleted(call, [leader.key] if is_deleted else [])
+        call.ok(encode(ml.ResignResponse(answer.header)))
+
+    _as_leader(host, call, leader, delete, then)
 
 
 def leader(host: Host, call: Call, data: bytes) -> None:

@@ -242,6 +242,23 @@ def test_who_gives_up_waiting_has_a_line(host: OneMember, name: str, kind: type)
     assert (line["key"], line["range_end"], line["result"]) == ("l/", "l0", "the caller gave up")
 
 
+@pytest.mark.parametrize(
+    ("path", "body", "counts"),
+    [
+        ("/v3/lock/unlock", '{"key":"YQ=="}', [1, 0]),
+        ("/v3/election/resign", '{"leader":{"key":"YQ==","rev":2}}', [1, 0]),
+        ("/v3/election/resign", '{"leader":{"key":"Yg=="}}', [0, 0]),
+    ],
+)
+def test_a_release_tells_whether_it_found_its_key(
+    host: OneMember, path: str, body: str, counts: list[int]
+) -> None:
+    call(host, "/v3/kv/put", '{"key":"YQ=="}')
+    for _ in counts:
+        call(host, path, body)
+    assert [line["keys"] for line in host.audit.lines()[1:]] == counts
+
+
 def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember) -> None:
     host.must("LeaseGrant", m.LeaseGrantRequest(60, 7), m.LeaseGrantResponse)
     keys = [b"%04d" % number for number in range(2500)]
@@ -376,7 +393,7 @@ def test_the_revision_is_that_of_the_answer(host: OneMember) -> None:
 def test_no_key_of_an_ended_lease_is_left_out(count: int) -> None:
     keys = [b"k%d" % number for number in range(count)]
     request = AuditedRequest(LEASE_EXPIRE, b"7", NO_SENDER, 0.0)
-    request.leased = keys
+    request.deleted = keys
     lines = [json.loads(one) for one in AuditLines(AuditFilter()).line(request).splitlines()]
     assert [change["key"].encode() for line in lines for change in line["changes"]] == keys
     assert sum(line["keys"] for line in lines) == count

@@ -45,7 +45,7 @@ def http(path: str) -> str:
 
 def leased(*keys: bytes) -> str:
     request = AuditedRequest(LEASE_EXPIRE, b"17", SENDER, 1.0)
-    request.leased = keys
+    request.deleted = keys
     return MADE.line(request)
 
 
