@@ -11,6 +11,8 @@ import re
 import resource
 import shutil
 import signal
+import socket
+import struct
 import subprocess
 import sys
 import time
@@ -605,6 +607,24 @@ def test_a_revocation_names_a_key_that_came_through_another_member(
         wait_for(lambda: len(read_revocations()) >= 50, 10, "all lines")
     named = [change["key"] for line in read_revocations() for change in line.get("changes", ())]
     assert named == [str(number) for number in range(50)]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_caller_that_was_gone_at_once_is_no_local_one(workers: int, tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    flags = (f"--audit-log={file}", f"--workers={workers}")
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster:
+        member = cluster.members[0]
+        assert member.process is not None
+        member.process.send_signal(signal.SIGSTOP)
+        os.waitpid(member.process.pid, os.WUNTRACED)
+        port = int(member.client_url.rpartition(":")[2])
+        with socket.create_connection(("127.0.0.1", port)) as caller:
+            caller.sendall(b"DELETE /v2/keys/a HTTP/1.1\r\nHost: x\r\n\r\n")
+            caller.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        member.process.send_signal(signal.SIGCONT)
+        wait_for(partial(read_lines, file), 10, "the request has its line")
+    assert read_lines(file)[0]["remote"] == "an unknown address"
 
 
 def test_searches_and_passwords_do_not_wait_for_each_other(tmp_path: Path) -> None:

@@ -512,6 +512,8 @@ def note_refusal(caller: str) -> None:
 def address_of(transport: asyncio.BaseTransport) -> str:
     """Where a caller comes from, for the log."""
     peer = transport.get_extra_info("peername")
+    if peer is None:  # the kernel forgets it once the caller has reset the connection
+        return "an unknown address"
     return f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "a local socket"
 
 
