@@ -23,8 +23,6 @@ from raftkvctl.cluster.diagnosis import GAP_MS, Problem
 from tests.simulation.diagnoses.history import EPOCH_S, STILL, Fault, History, plant
 
 SEEDS = int(os.environ.get("DIAGNOSIS_SEEDS", "2000" if os.environ.get("RAFTKV_LONG") else "60"))
-REGRESSIONS = (618, 956)
-"""A machine is suspended within an interval that has slow round trips."""
 SAMPLE_S = 7
 """An interval, and the longest turn that may end it."""
 AWAY = {*STILL, "cut"}
@@ -32,7 +30,7 @@ MEANWHILE_S = 15 + SAMPLE_S
 REASONS = {
     causes.RESTART: {"down"},
     causes.STOOD_STILL: {"frozen", "asleep"},
-    causes.DISK_SLOW: {"slow disk"},
+    causes.DISK_SLOW: {"slow disk", "hung write"},
     causes.DISK_FULL: {"full disk"},
     causes.DATABASE_FULL: {"quota"},
     causes.CORRUPT: {"corrupt"},
@@ -40,12 +38,13 @@ REASONS = {
     causes.LINK: {"slow link", "cut"},
     causes.CONNECTIONS: {"handshakes"},
     causes.OTHER_PROGRAMS: {"hogs"},
+    causes.THROTTLED: {"throttled"},
     causes.CLOCK: {"clock"},
     causes.CLOCK_WRONG: {"clock"},
     causes.UNREACHABLE: {*AWAY, "added"},
     causes.REMOVED: AWAY,
     causes.NO_LEADER: AWAY,
-    causes.LATE_ANSWERS: {*AWAY, "slow link", "handshakes", "hogs"},
+    causes.LATE_ANSWERS: {*AWAY, "slow link", "handshakes", "hogs", "throttled"},
     causes.UNCLEAR: {"handshakes", "frozen", "hung worker"},
     causes.OWN_WORK: {"catching up"},
     causes.UNRECORDED: {"full disk", "clock"},
@@ -135,6 +134,8 @@ class Case:
         if is_shared and (len(leaders) > 1 or not leaders <= self.history.members.keys()):
             return True
         kinds = {*STILL, "handshakes", *(("cut", "hogs", "slow link") if is_shared else ())}
+        if fault.kind in ("slow disk", "slow link", "hogs"):
+            kinds |= {"throttled"}
         who = 0 if is_shared else fault.member
         if self.list_faults({"down"}, who):  # samples that were in memory only are lost
             kinds |= {"full disk"}
@@ -194,7 +195,7 @@ def draw(seed: int, folder: Path) -> Case:
     return Case(history, first_s + rng.uniform(80, 150))
 
 
-@pytest.mark.parametrize("seed", sorted({*range(SEEDS), *REGRESSIONS}))
+@pytest.mark.parametrize("seed", range(SEEDS))
 def test_a_history(seed: int, tmp_path: Path) -> None:
     draw(seed, tmp_path).check()
 
@@ -216,7 +217,11 @@ STORIES: dict[str, list[tuple]] = {
     "a member that is busy without clients": [("catching up", 2, 30, 60)],
     "a hung worker": [("hung worker", 2, 30, 90)],
     "a hung worker beside other programs": [("hung worker", 2, 30, 90), ("hogs", 2, 80, 100, 0.08)],
+    "a limit of processor time": [("throttled", 2, 30, 70, 0.08)],
+    "a limit that no timer feels": [("throttled", 2, 30, 70, 0.002)],
+    "a log write that hangs": [("hung write", 2, 30, 33)],
     "a suspended machine": [("asleep", 2, 30, 70)],
+    "a suspension amid slow round trips": [("slow link", 2, 40, 47, 0.28), ("asleep", 1, 44, 84)],
     "a standby that takes over": [("taken over", 1, 30, 999)],
     "damage, and later a standby": [("corrupt", 1, 30, 45), ("taken over", 1, 80, 999)],
 }  # fmt: skip

@@ -9,8 +9,8 @@ from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import Message, of
 
 SAMPLES_PATH: Final = b"/raftkv.Usage/Samples"
-SAMPLE_VERSION: Final = 3
-"""Version 1 ends with field 25, version 2 with 35. Both are read as they are, and vouch for no later one."""
+SAMPLE_VERSION: Final = 4
+"""Versions 1 to 3 end with fields 25, 35 and 36. They are read as they are, and vouch for no later one."""
 
 
 @changeable
@@ -94,6 +94,8 @@ class MemberSample(Message):
     """0 stands for version 1."""
     is_stopped: bool = of(36, "bool")
     """Whether a standby's alarm CORRUPT was on. Fields 26 and 27 leave out a standby's alarms."""
+    throttled: int = of(37, "int64")
+    """Of the time in which its control group had used up its processor time, summed over cores."""
 
 
 @changeable

@@ -116,6 +116,11 @@ STOLEN_CPU: Final = Cause(
     "the host of {member} gave it too little processor time",
     "move the virtual machine, or reserve its processors",
 )
+THROTTLED: Final = Cause(
+    8,
+    "a limit of processor time held {member} back",
+    "raise the limit of its service (CPUQuota=) or container, or move programs away that share it",
+)
 WATCHES: Final = Cause(
     9,
     "clients opened very many watches at {member}",

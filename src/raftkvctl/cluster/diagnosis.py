@@ -38,6 +38,7 @@ from raftkvctl.cluster.causes import (
     STOLEN_CPU,
     STOOD_STILL,
     STOPPED,
+    THROTTLED,
     UNCLEAR,
     UNRECORDED,
     WATCHES,
@@ -46,12 +47,14 @@ from raftkvctl.cluster.causes import (
     Found,
 )
 from raftkvctl.cluster.links import (
+    DELAYED,
     LATE_US,
     NO_HEARTBEAT,
     STANDSTILL_US,
     UNSEEN_US,
     Links,
     find_usual,
+    is_throttled,
 )
 
 SLOW_SYNC_US: Final = 50_000
@@ -73,7 +76,8 @@ NEW_CONNECTIONS_PER_S: Final = 50
 """Of TLS each costs milliseconds of a core."""
 SHOWN_CONNECTIONS_PER_S: Final = 10
 """Beside another cause: a member that lacks a core accepts few, however many wait."""
-DELAYED: Final = 100
+WAITING_THREADS: Final = 4
+"""So many may wait while a limit of processor time holds, and the wait of each is counted."""
 BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
@@ -349,7 +353,8 @@ def _look(
         yield NO_LEADER, "", "for longer than an election takes", 1
     is_slow = sample.sync_mean_us >= SLOW_SYNC_US or sample.sync_longest_us >= LONG_SYNC_US
     # Whoever waits for a core is late with everything, and so are syncs.
-    lacks_core = sample.cpu_waiting >= WAITING and sample.lag_us >= sample.sync_longest_us / 2
+    lacks_core = max(sample.cpu_waiting, sample.throttled) >= WAITING
+    lacks_core &= sample.lag_us >= sample.sync_longest_us / 2
     if sample.core_wait:
         lacks_core &= _core_wait_us(sample) >= sample.syncs * sample.sync_mean_us / 2
     is_explained = is_slow and not lacks_core
@@ -434,6 +439,10 @@ def _look_at_processor(
     new_watchers = sample.watchers - (former.watchers if former is not None else 0)
     stolen_us = sample.cpu_stolen * sample.interval_ms
     is_stopped = sample.core_wait and sample.lag_us >= max(STANDSTILL_US, 2 * stolen_us)
+    is_held_up = _lacks_core(sample) and sample.lag_us >= LATE_US / 4
+    is_limited = 0 < sample.core_wait <= WAITING_THREADS * sample.throttled
+    if is_throttled(sample) or (is_held_up and is_limited):
+        yield THROTTLED, "", _describe_core(sample), sample.throttled
     if sample.cpu_stolen >= STOLEN and not is_stopped:
         yield STOLEN_CPU, "", f"{sample.cpu_stolen / 10:.0f} % went to others", sample.cpu_stolen
     elif former is not None and new_watchers >= NEW_WATCHERS:
@@ -449,7 +458,7 @@ def _look_at_processor(
         # No sample says what the time was spent on: calls may be cheap beside other work.
         cause = CLIENTS if _reads_in_bulk(sample, seconds) else OWN_WORK
         yield cause, "", f"per second: {calls}{sent}; {_describe_core(sample)}; {late}", waited_us
-    elif _lacks_core(sample) and sample.lag_us >= LATE_US / 4:
+    elif is_held_up and not is_limited:
         yield OTHER_PROGRAMS, "", f"{_describe_core(sample)}; {late}", waited_us
 
 

@@ -24,6 +24,8 @@ from raftkvctl.cluster.causes import (
 )
 
 LATE_US: Final = 200_000
+DELAYED: Final = 100
+"""Thousandths of the time in which a member waited for a core."""
 UNSEEN_US: Final = 250_000
 """A member looks so often how late it is: a pause may have been so much longer than it noted."""
 SLOW_TRIP_US: Final = 50_000
@@ -44,6 +46,11 @@ _ENDED: Final = attrgetter("ended_ms")
 def find_usual(values: Sequence[int]) -> int:
     """What a disk or a link needs in quiet times: the fastest tenth of the intervals; or 0."""
     return sorted(values)[len(values) // 10] if values else 0
+
+
+def is_throttled(sample: MemberSample) -> bool:
+    """Whether a limit of processor time held for long, and the member itself waited."""
+    return min(sample.throttled, sample.core_wait) > DELAYED
 
 
 class Links:
@@ -94,7 +101,7 @@ class Links:
         if not (is_slow or has_peak):
             return None
         own, theirs = (self._list_near(one, sample, peer) for one in (own_id, peer.member_id))
-        lags_us = [max((one.lag_us for one in end), default=0) for end in (own, theirs)]
+        lags_us = [max(map(_find_lag_us, end), default=0) for end in (own, theirs)]
         held_us = TURNS * sum(lags_us)
         unseen_us = sum(max(map(_find_unseen_us, end), default=0) for end in (own, theirs))
         if peer.longest_us <= held_us + unseen_us:
@@ -120,6 +127,11 @@ class Links:
 def _find_sent_ms(sample: MemberSample, peer: PeerSample) -> int:
     """When the first heartbeat may have left that was answered in an interval."""
     return sample.ended_ms - sample.interval_ms - peer.longest_us // 1000
+
+
+def _find_lag_us(sample: MemberSample) -> int:
+    """How late a member was. Its timer may fall into step with a limit of processor time, and miss that."""
+    return max(sample.lag_us, UNSEEN_US if is_throttled(sample) else 0)
 
 
 def _find_unseen_us(sample: MemberSample) -> int:

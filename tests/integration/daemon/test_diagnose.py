@@ -340,6 +340,27 @@ def other_programs(cluster: RelayedCluster, leader: int, directory: Path) -> Ite
 
 
 @contextmanager
+def processor_limit(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
+    """A twentieth of a core."""
+    del directory
+    process = cluster.members[leader].process
+    assert process is not None
+    group = Path(f"/sys/fs/cgroup/cpu/raftkv-test-{process.pid}")
+    try:
+        group.mkdir()
+    except OSError:
+        pytest.skip("a limit needs root and control groups of version 1")
+    try:
+        (group / "cpu.cfs_quota_us").write_text("5000")
+        (group / "cgroup.procs").write_text(str(process.pid))
+        yield
+    finally:
+        with suppress(ProcessLookupError):
+            (group.parent / "cgroup.procs").write_text(str(process.pid))
+        group.rmdir()
+
+
+@contextmanager
 def reader_of_everything(cluster: RelayedCluster, leader: int, directory: Path) -> Iterator[None]:
     del directory
     with flood(cluster.endpoints[leader], "all", 4, 4):
@@ -443,6 +464,7 @@ CASES: dict[str, tuple[Callable, str]] = {
     "watches": (many_watches, "very many watches"),
     "restart": (restart, "m0 was restarted"),
     "other programs": (other_programs, "other programs kept the processors of m0 busy"),
+    "processor limit": (processor_limit, "a limit of processor time held m0 back"),
     "reader of everything": (reader_of_everything, "clients read much data from m0"),
     "full disk": (full_disk, "the disk of m0 was full"),
     "frozen disk": (frozen_disk, "the disk of m0 was slow"),

@@ -42,6 +42,8 @@ KINDS: dict[str, tuple[tuple[float, ...], tuple[float, ...]]] = {
     "cut": ((1, 12, 70), (0,)),
     "handshakes": ((12, 30), (0.5, 1.5)),
     "hogs": ((12, 70), (0.08,)),
+    "throttled": ((12, 70), (0.002, 0.08)),
+    "hung write": ((3, 8, 40), (0,)),
     "clock": ((12, 40, 9999), (-90_000, -3600, -62, -9, 9, 62, 3600, 90_000)),
     "removed": ((9999,), (0,)),
     "added": ((0,), (0,)),
@@ -111,7 +113,6 @@ class Member:
 
     CLOCK_BOOTTIME = 0
     is_full = False
-    replica = SimpleNamespace(last_index=0)
 
     def __init__(self, history: History, member_id: int) -> None:
         self.history, self.member_id = history, member_id
@@ -121,7 +122,8 @@ class Member:
         """The size of each that it has now."""
         self.term = self.leader_id = self.accepted = self.delayed = 0
         self.slept_s = self.cpu_s = self.core_wait_s = self.turned_s = self.late_s = 0.0
-        self.hung_s = 0.0
+        self.hung_s = self.writing_s = self.throttled_s = 0.0
+        self.replica = SimpleNamespace(last_index=0)
         self.is_disk_full = self.turns = False
         self.membership = history
         self.machine = SimpleNamespace(
@@ -145,7 +147,10 @@ class Member:
         return self.cpu_s
 
     def read_counters(self) -> MachineCounters:
-        return MachineCounters(core_waits_us={"loop": 1 + int(self.core_wait_s * 1e6)})
+        return MachineCounters(
+            core_waits_us={"loop": 1 + int(self.core_wait_s * 1e6)},
+            throttles_us={Path(): int(self.throttled_s * 1e6)},
+        )
 
     def call_later(self, *_: object) -> None:
         """``step`` calls."""
@@ -167,7 +172,7 @@ class Member:
             return
         vars(recorder).update(time=self, AcceptFigures=self, read_counters=self.read_counters)
         if self.recorder is None:
-            self.figures, self.leader_id = Figures(), 0
+            self.figures, self.leader_id, self.writing_s = Figures(), 0, 0.0
             self.recorder = SteppedRecorder(self, history.folder / f"m{self.member_id}")
         self.is_disk_full = "full disk" in faults
         self.cpu_s += STEP_S * (0.9 if {"handshakes", "catching up"} & faults.keys() else 0.02)
@@ -177,13 +182,26 @@ class Member:
             self.figures.worker_lag_s, self.hung_s = self.hung_s, 0.0
         self.accepted += 100 * ("handshakes" in faults)
         self.core_wait_s += STEP_S * (0.35 if "hogs" in faults else 0.002)
-        self.late_s = history.rng.choice((0, faults.get("hogs", 0.002)))
+        self.core_wait_s += STEP_S * 0.6 * ("throttled" in faults)
+        self.throttled_s += STEP_S * 0.4 * ("throttled" in faults)
+        self.late_s = history.rng.choice((0, faults.get("hogs", faults.get("throttled", 0.002))))
         self.turns = history.now_s - self.turned_s >= faults.get("handshakes", 0)
         if self.turns:
             self.turned_s = history.now_s
-            self.figures.log_sync.observe(faults.get("slow disk", 0.001))
+            self._write_log()
             self._learn_leader()
         self.recorder.step(turns=self.turns, can_write=not self.is_disk_full)
+
+    def _write_log(self) -> None:
+        """As the log's thread does: a write that hangs is timed only when it has ended."""
+        self.replica.last_index += 1
+        if "hung write" in self.faults:
+            self.writing_s = self.writing_s or self.monotonic()
+            return
+        if self.writing_s:
+            self.figures.log_sync.note_peak(self.monotonic() - self.writing_s)
+            self.writing_s = 0.0
+        self.figures.log_sync.observe(self.faults.get("slow disk", 0.001))
 
     def _learn_leader(self) -> None:
         history = self.history
@@ -286,7 +304,7 @@ class History:
             beats.append((self.now_s, int(self.now_s)))
         if {*STILL, "cut"} & faults.keys() or not other.turns:
             return
-        trip_s = faults.get("slow link", 0.001) + other.late_s
+        trip_s = faults.get("slow link", 0.001) + other.late_s + 0.08 * ("throttled" in faults)
         while beats and beats[0][0] + trip_s < self.now_s + STEP_S:
             sent_s, round_id = beats.popleft()
             took_s = peer.end_trip(round_id, max(sent_s + trip_s, self.now_s))

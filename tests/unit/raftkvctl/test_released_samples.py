@@ -21,4 +21,4 @@ def test_they_open_whole_and_vouch_for_no_alarm():
 
 
 def test_a_new_field_needs_a_new_version():
-    assert (SAMPLE_VERSION, len(fields(MemberSample))) == (3, 36)
+    assert (SAMPLE_VERSION, len(fields(MemberSample))) == (4, 37)

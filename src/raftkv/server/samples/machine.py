@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import os
 import re
 from dataclasses import field
 from pathlib import Path
@@ -14,6 +15,10 @@ from etcdwire.data_classes import changeable
 _PRESSURE: Final = Path("/proc/pressure")
 _STAT: Final = Path("/proc/stat")
 _THREADS: Final = Path("/proc/self/task")
+_OWN_GROUPS: Final = Path("/proc/self/cgroup")
+_GROUPS: Final = Path("/sys/fs/cgroup")
+_THROTTLED: Final = re.compile(r"^throttled_(usec|time) (\d+)", re.MULTILINE)
+"""Control groups of version 2 count microseconds, those of version 1 nanoseconds."""
 _TOTAL: Final = re.compile(r"^some .*total=(\d+)", re.MULTILINE)
 
 
@@ -32,11 +37,18 @@ class MachineCounters:
     memory_waiting_us: int = 0
     core_waits_us: dict[str, int] = field(default_factory=dict)
     """In which each thread of this process could run, and had no core: one may keep the others waiting."""
+    throttles_us: dict[Path, int] = field(default_factory=dict)
+    """In which each control group around this process had used up its processor time."""
 
     def measure_core_wait_us(self, former: MachineCounters) -> int:
         """How long threads have waited since. One that has ended takes its count with it."""
         before = former.core_waits_us
         return sum(max(us - before.get(name, 0), 0) for name, us in self.core_waits_us.items())
+
+    def measure_throttle_us(self, former: MachineCounters) -> int:
+        """How long the tightest limit has held since. A group's time before this process came is left out."""
+        before = former.throttles_us
+        return max([0, *(us - before.get(group, us) for group, us in self.throttles_us.items())])
 
 
 def read_counters(
@@ -52,7 +64,25 @@ def read_counters(
         ticks = [int(text) for text in _read(stat).split("\n", 1)[0].split()[1:9]] or ticks
     cpu, disk, memory = (_read_waiting(pressure / name) for name in ("cpu", "io", "memory"))
     stolen = ticks[7] if len(ticks) > 7 else 0
-    return MachineCounters(sum(ticks), stolen, cpu, disk, memory, _read_core_waits(threads))
+    core_waits = _read_core_waits(threads)
+    return MachineCounters(sum(ticks), stolen, cpu, disk, memory, core_waits, read_throttles())
+
+
+def read_throttles(own_groups: Path = _OWN_GROUPS, groups: Path = _GROUPS) -> dict[Path, int]:
+    """Microseconds by group: that of this process and those above it, each of which may have a limit.
+
+    A container may see its own group as the top, whatever the path says.
+    """
+    found = {}
+    for line in _read(own_groups).splitlines():
+        controllers, _, path = line.partition(":")[2].partition(":")
+        if controllers and "cpu" not in controllers.split(","):
+            continue
+        top, own = groups / "cpu" if controllers else groups, Path(path.lstrip("/"))
+        for group in (top / one for one in (own, *own.parents)):
+            if count := _THROTTLED.search(_read(group / "cpu.stat")):
+                found[group] = int(count[2]) // (1000 if count[1] == "time" else 1)
+    return found
 
 
 def pair_counters(
@@ -65,7 +95,7 @@ def pair_counters(
 def _read(file: Path) -> str:
     """A file of the kernel; empty where it has none."""
     try:
-        return file.read_text()
+        return os.fsdecode(file.read_bytes())
     except OSError as error:
         if error.errno in (errno.EMFILE, errno.ENFILE):
             raise NoFilesError from None

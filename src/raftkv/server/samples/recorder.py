@@ -270,6 +270,7 @@ class Recorder:
             core_wait=1 + share(machine.measure_core_wait_us(machine_before), 0)
             if any(machine.core_waits_us.values())
             else 0,
+            throttled=share(machine.measure_throttle_us(machine_before), 0),
             writes=max(counts.writes - former.writes, 0),
             version=SAMPLE_VERSION,
         )

@@ -16,6 +16,7 @@ from raftkv.server.samples.machine import (
     NoFilesError,
     pair_counters,
     read_counters,
+    read_throttles,
 )
 from raftkv.server.samples.recorder import TROUBLE_CHARS, OpenSync, note_disks, shorten_trouble
 from raftkv.server.samples.ring import DAY_MS, SLOT_BYTES, SampleRing, pack, unpack
@@ -91,6 +92,29 @@ def test_a_thread_that_ends_hides_no_other_one_s_waiting(tmp_path) -> None:
 
     former = read(loop=100, follower=60_000, log=7)
     assert read(loop=2100, new=5).measure_core_wait_us(former) == 2_005_000
+
+
+@pytest.mark.parametrize(
+    ("own", "limited"),
+    [
+        ("0::/system.slice/etcd.service", "system.slice/etcd.service"),
+        ("0::/system.slice/etcd.service", "system.slice"),
+        ("0::/", ""),
+        ("3:cpuset:/\n2:cpu,cpuacct:/etcd:1\n0::/", "cpu/etcd:1"),
+        ("2:cpu:/docker/unseen", "cpu"),
+    ],
+)
+def test_a_limit_of_processor_time_is_found_at_any_level(own: str, limited: str, tmp_path) -> None:
+    def read(us: int) -> MachineCounters:
+        count = f"time {us}000" if limited.startswith("cpu") else f"usec {us}"
+        (tmp_path / limited / "cpu.stat").write_text(f"nr_throttled 3\nthrottled_{count}\n")
+        return MachineCounters(throttles_us=read_throttles(tmp_path / "own", tmp_path))
+
+    (tmp_path / limited).mkdir(parents=True, exist_ok=True)
+    (tmp_path / "own").write_text(f"{own}\n")
+    former = read(500)
+    assert read(700).measure_throttle_us(former) == 200
+    assert read(700).measure_throttle_us(MachineCounters()) == 0, "it was moved there"
 
 
 def test_a_process_without_descriptors_is_told_from_a_silent_kernel() -> None:
