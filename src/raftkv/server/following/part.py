@@ -32,6 +32,7 @@ from raftkv.server.following.course import LargeRevisions
 from raftkv.server.following.proposals import DISK_FULL, LoopHost
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import Config
+from raftkv.store.v2.tree import FIRST_INDEX
 
 if TYPE_CHECKING:
     from raftkv.server.following.follower import Follower
@@ -192,9 +193,11 @@ class Following:
         return StandbyState(Phase.COPYING, other=",".join(self._host.config.follow.endpoints))
 
     def _is_new(self) -> bool:
+        """Keys of version 2 count, too: once a copy has begun, no snapshot can save them."""
         machine = self._host.machine
         state = machine.standby
-        return state.phase == Phase.PRIMARY and not state.number and machine.kv.revision == 1
+        is_unwritten = machine.kv.revision == 1 and machine.tree.index == FIRST_INDEX
+        return state.phase == Phase.PRIMARY and not state.number and is_unwritten
 
     def _is_wanted(self) -> bool:
         host = self._host

@@ -249,10 +249,15 @@ def test_an_old_primary_that_awaits_its_copy_recommends_no_force() -> None:
     assert ["force" in refusal.message for refusal in refusals] == [True, False]
 
 
-def test_a_cluster_with_data_says_why_it_does_not_follow() -> None:
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_cluster_with_data_says_why_it_does_not_follow(version: int) -> None:
     host = Host("--follow=http://p:2379")
-    host.must("Put", PutRequest(b"k"), PutResponse)
+    if version == 2:
+        host.machine.tree.set("/k", "v", 0, 0, is_dir=False)
+    else:
+        host.must("Put", PutRequest(b"k"), PutResponse)
     part = following(host, Clock())
+    assert find_write_refusal(part.state) is None
     part.tick()
     report = part.report()
     assert report is not None
