@@ -189,7 +189,7 @@ class StoreFiles:
         """The copy has every row, or there is none any more."""
         if not is_complete:
             self._stage, self._when_unread = Stage.OPEN, None
-            self._end_defragmentation(_NO_ROOM)
+            self._end_defragmentation(_INTERRUPTED if self.thread.was_twin_outdated else _NO_ROOM)
         elif self._readers:
             self._when_unread = partial(self._copied, commit, is_complete=True)
         else:

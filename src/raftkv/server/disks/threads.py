@@ -272,6 +272,8 @@ class FlushThread(_Worker):
         self._copy_to: tuple[Path, Pace, Callable[[bool], None]] | None = None
         self._twin: Twin | None = None
         self._is_twin_unwanted = False
+        self.was_twin_outdated = False
+        """Whether the last copy that was lost went with all rows, and not for want of room."""
         self._submitted_bytes = self._begun_bytes = self._committed_bytes = 0
         """The loop writes the first, this thread the others."""
         self._has_caught_up = threading.Event()
@@ -409,7 +411,7 @@ class FlushThread(_Worker):
 
     def _write(self, batch: FlushBatch) -> None:
         if batch.is_anew:
-            self._lose_twin()
+            self._lose_twin(is_outdated=True)
             self._environment.clear(Table.ROWS)
             self._environment.clear(Table.INDEX)
             self._index = None
@@ -482,13 +484,14 @@ class FlushThread(_Worker):
         """Whether there is a copy that has every row."""
         return self._twin is not None and self._twin.is_complete
 
-    def _lose_twin(self) -> None:
+    def _lose_twin(self, *, is_outdated: bool = False) -> None:
         """Give up the copy; who asked for it hears of it."""
         copy_to, self._copy_to = self._copy_to, None
         twin, self._twin = self._twin, None
         if twin is not None:
             twin.abandon()
         if copy_to is not None:
+            self.was_twin_outdated = is_outdated
             self._report(lambda: copy_to[2](False))
 
     def _copy(self) -> None:

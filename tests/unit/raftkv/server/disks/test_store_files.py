@@ -312,6 +312,19 @@ def test_defragmentations_leave_no_descriptor_open(tmp_path: Path) -> None:
     assert counts[-1] <= counts[0]
 
 
+def test_no_full_disk_is_blamed_when_all_keys_went_just_before_a_defragmentation(
+    tmp_path: Path,
+) -> None:
+    member = StoredMember(tmp_path)
+    ended: list[ApiError | None] = []
+    member.machine.forget_keys()
+    member.flushing.flush(commit=False)
+    member.flushing.defragment(ended.append)
+    member.run(1)
+    assert "interrupted" in str(ended)
+    member.close()
+
+
 def test_a_defragmentation_is_interrupted_when_all_keys_go(tmp_path: Path) -> None:
     member = StoredMember(tmp_path)
     ended: list[ApiError | None] = []
