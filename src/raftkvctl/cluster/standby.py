@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from etcdwire.data_classes import frozen
+from etcdwire.errors import Code
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, RequestError, Unavailable
@@ -31,6 +32,9 @@ MAY_RETIRE: Final = (
 MAY_TAKE_OVER: Final = (
     "the request was sent, so this cluster may have taken over or may still take over, also after a "
     "restart: `standby status` tells once it has a quorum"
+)
+NOT_OURS: Final = (
+    "this server is an etcd, etcd's proxy or an early raftkvd: name the standby in --endpoints"
 )
 _STANDBY_PHASES: Final = ("copying", "following")
 _Answer = TypeVar("_Answer", bound=Message)
@@ -104,7 +108,12 @@ def _ask_member(client: Client) -> _Member:
 def _ask_first(options: Options) -> _Member:
     """A command is for the cluster of this member: endpoints may name both a primary and its standby."""
     with connect(_without_login(options)) as client:
-        return _ask_member(client)
+        try:
+            return _ask_member(client)
+        except RequestError as error:
+            if error.code != Code.UNIMPLEMENTED:
+                raise
+            raise KvClientError(NOT_OURS, error.endpoint) from None
 
 
 def _ask_each(options: Options, urls: Iterable[str], cluster_id: int) -> Iterator[_Member]:
@@ -170,6 +179,18 @@ def _ask_reader(
         first = next(_ask_each(options, (first.url, *options.endpoints), first.cluster_id), first)
 
 
+def _show(options: Options, answer: Message, *lines: str) -> None:
+    """``printing`` knows the fields of etcd's answers only: of these it prints the header."""
+    printing.show(options, answer, lambda: print("\n".join(lines)))
+    if options.output != "fields":
+        return
+    for name in (field.name for field in answer.FIELDS if field.name != "header"):
+        value = getattr(answer, name)
+        text = printing.quoted(value.encode()) if isinstance(value, str) else str(value).lower()
+        title = "promoted_at" if name == "revision" else name  # the header has one, too
+        print(f'"{title.title().replace("_", "")}" : {text}')
+
+
 def _status(options: Options, _: argparse.Namespace) -> int:
     member = _find_reader(options, _ask_first(options))
     answer = member.part
@@ -177,7 +198,7 @@ def _status(options: Options, _: argparse.Namespace) -> int:
         answer.error = NO_READER
     elif not member.knows_leader:
         answer.error = NO_LEADER
-    printing.show(options, answer, lambda: print("\n".join(_describe(answer))))
+    _show(options, answer, *_describe(answer))
     return 0
 
 
@@ -235,7 +256,7 @@ def _promote(options: Options, arguments: argparse.Namespace) -> int:
     with _explain_unanswered(MAY_TAKE_OVER):
         answer = _ask_reader(options, first, b"Promote", request, m.PromoteResponse)
     text = f"Promoted: this cluster has the primary's changes up to revision {answer.revision}"
-    printing.show(options, answer, lambda: print(text))
+    _show(options, answer, text)
     return 0
 
 
@@ -251,7 +272,7 @@ def _rehearse(options: Options) -> int:
         f"pause of all writes: {max(answer.pause_us / 1e6, 0.01):.2f} s",
         f"users: {users}",
     )
-    printing.show(options, answer, lambda: print("\n".join(lines)))
+    _show(options, answer, *lines)
     return 0
 
 
@@ -260,5 +281,5 @@ def _retire(options: Options, _: argparse.Namespace) -> int:
     with connect(replace(options, endpoints=urls)) as client, _explain_unanswered(MAY_RETIRE):
         answer = call_when_prepared(client, b"Retire", m.RetireRequest(), m.RetireResponse)
     text = "Retired: this cluster takes no writes; with --follow it is filled from another one"
-    printing.show(options, answer, lambda: print(text))
+    _show(options, answer, text)
     return 0

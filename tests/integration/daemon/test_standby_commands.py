@@ -13,7 +13,7 @@ from raftkvctl.cluster import standby as commands
 from raftkvctl.options import Options, connect
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import ROOT
-from tests.kit.servers import Cluster, free_ports
+from tests.kit.servers import Cluster, command_of, free_ports
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
@@ -133,3 +133,27 @@ def test_a_promotion_that_is_refused_during_a_copy_takes_no_effect(
         with standby_of(primary, tmp_path / "standby") as standby:
             assert standby_command(standby, "promote") == 1
     assert "being filled from its primary, try again later\n" in capsys.readouterr().err
+
+
+def test_the_fields_of_an_answer_are_printed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        standby_of(primary, tmp_path / "standby") as standby,
+    ):
+        rehearsal = ("promote", "--dry-run", "-w", "fields")
+        wait_for(lambda: not standby_command(standby, *rehearsal), 20, "it could take over")
+        assert '"Behind" : 0\n"Users" : 0\n"IsAuthEnabled" : false\n' in capsys.readouterr().out
+        assert standby_command(standby, "status", "-w", "fields") == 0
+        assert '"Phase" : "following"\n' in capsys.readouterr().out
+        assert standby_command(standby, "promote", "--force", "-w", "fields") == 0
+        assert '"PromotedAt" : 1\n' in capsys.readouterr().out
+
+
+@pytest.mark.skipif(command_of("etcd") is None, reason="no etcd here")
+def test_an_etcd_is_no_standby(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with Cluster("etcd", tmp_path) as cluster:
+        for command in ("status", "promote", "retire"):
+            assert standby_command(cluster, command) == 1
+            assert "name the standby in --endpoints" in capsys.readouterr().err
