@@ -102,13 +102,16 @@ class Applier:
             origin, incarnation, sequence
         ):
             return
-        if origin == self._core.state.member_id and self._is_of_this_life(incarnation):
+        is_own = origin == self._core.state.member_id and self._is_of_this_life(incarnation)
+        if is_own:
             batch = self._proposals.take(sequence, data)
             if batch is not None:
                 results = self._machine.apply(entry.index, entry.term, batch.commands, True)
                 effects.replies.append((batch.waiters, results))
                 return
-        self._machine.apply(entry.index, entry.term, decode_commands(data, count), False)
+        results = self._machine.apply(entry.index, entry.term, decode_commands(data, count), False)
+        if is_own:
+            effects.late_results += results
 
     def _apply_change(self, entry: Entry, effects: Effects) -> None:
         origin, incarnation, sequence, count = decode_header(entry.data)

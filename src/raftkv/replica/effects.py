@@ -114,6 +114,8 @@ class Effects:
         self.send_snapshot: list[SendSnapshot] = []
         self.replies: list[tuple[Sequence[object], Sequence[object]]] = []
         """(waiters, results) of one applied batch of this member's own proposals."""
+        self.late_results: list[object] = []
+        """Of its own commands that were applied after their waiters had been rejected."""
         self.rejected: list[Rejected] = []
         self.reads_ready: list[object] = []
         self.membership_done: list[object] = []

@@ -20,7 +20,7 @@ from typing import Final
 from etcdwire.errors import NO_LEADER, NO_SPACE, ApiError
 from etcdwire.hot import HeaderEncoder
 from raftkv.api import host
-from raftkv.api.audit.calls import AuditedExpiry
+from raftkv.api.audit.calls import audit_expired
 from raftkv.api.audit.lines import AuditSink
 from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
@@ -33,7 +33,6 @@ from raftkv.api.turns import Turns
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.booting import find_known_ms
-from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
 from raftkv.replica.inputs import (
     AskLeases,
@@ -352,6 +351,8 @@ class Driver:
             self.peers.send(effects.send)  # followers sync while this member does
         if effects.persist and not self._persist_inline(effects.persist, follow):
             self._log.submit(effects.persist)
+        if effects.late_results:
+            audit_expired(self.audit, *effects.late_results)
         for waiters, results in effects.replies:
             notify_applied(waiters, results)
         if effects.send and answers_first:  # clients wait for these, not for what is sent
@@ -364,7 +365,7 @@ class Driver:
         if effects.lease_answers:
             notify_answered(effects.lease_answers)
         for command in effects.propose:
-            self.propose(command, self._own_waiter(command))
+            self.propose(command, OwnWaiter(note=lambda one: audit_expired(self.audit, one)))
         for rejection in effects.rejected:
             notify_failed(rejection, self.figures)
         self._deliver()
@@ -399,11 +400,6 @@ class Driver:
         else:
             self.peers.kept_log.forget()
         self._log.trim(index, self.replica.log_start_term, needed_after, keep_bytes)
-
-    def _own_waiter(self, command: bytes) -> Waiter:
-        if self.audit is not None and command[0] == CommandKind.LEASE_EXPIRE:
-            return AuditedExpiry(self.audit)
-        return OwnWaiter()
 
     def _persist_inline(self, writes: Sequence[Persist], follow: list[Input]) -> bool:
         try:

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.api.audit.calls import AuditedExpiry
 from raftkv.api.measures.figures import Figures
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.server.answers import notify_rejected
 from raftkv.server.chores import OwnWaiter
 
-_ROUTINE: Final = OwnWaiter, AuditedExpiry
-"""The member proposes these again by itself, and no client waits for them."""
 _ANSWERS: Final = Rejection.INVALID_CHANGE, Rejection.TRANSFER_FAILED
 """Neither a write nor a read has failed. A learner's promotion is refused until it has caught up."""
 
@@ -19,8 +16,8 @@ _ANSWERS: Final = Rejection.INVALID_CHANGE, Rejection.TRANSFER_FAILED
 def notify_failed(rejection: Rejected, figures: Figures) -> None:
     """Tell the waiters that there is no result, and count them."""
     waiters = () if rejection.reason in _ANSWERS else rejection.waiters
-    if rejection.is_proposal:
-        figures.proposals_failed += sum(not isinstance(one, _ROUTINE) for one in waiters)
+    if rejection.is_proposal:  # the member proposes its own again, and no client waits for them
+        figures.proposals_failed += sum(not isinstance(one, OwnWaiter) for one in waiters)
     else:
         figures.reads_failed += len(waiters)
     notify_rejected(rejection)

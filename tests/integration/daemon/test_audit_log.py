@@ -34,6 +34,7 @@ from raftkv.server.audit_files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_interrupted_commands import inherited
+from tests.integration.daemon.test_slow_disks import syncs_with
 from tests.kit.clocks import WrongClock, find_library
 from tests.kit.disks import small_disk
 from tests.kit.servers import SOURCES, Cluster
@@ -220,6 +221,31 @@ def test_keys_of_version_2_leave_a_line_when_they_expire(tmp_path: Path) -> None
         "PUT /v2/keys/brief",
         "EXPIRE /v2/keys/brief",
     ]
+
+
+@pytest.mark.skipif(shutil.which("strace") is None, reason="no strace here")
+def test_expiries_that_outlast_the_time_limit_have_their_lines(tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
+        cluster.settle_level()
+        url = f"{cluster.endpoints[0]}/v2/keys/brief"
+        with cluster.client() as client:
+            client.put("leased", "", lease=client.lease_grant(3).lease_id)
+            request = urllib.request.Request(url, b"value=1&ttl=3", method="PUT")
+            urllib.request.urlopen(request, timeout=10).close()
+        with (
+            syncs_with("delay_enter=600000000", cluster.members[0], tmp_path / "strace.log"),
+            Client(cluster.endpoints, timeout_s=10) as client,
+        ):
+            for _ in range(2):  # each fails after five seconds, and so do the expiries
+                with pytest.raises(KvClientError):
+                    client.put("k", bytes(100_000))  # too large for the event loop to sync it
+
+        def list_ends() -> list[str]:
+            return sorted(line["method"] for line in read_lines(file) if not line["remote"])
+
+        wait_for(lambda: len(list_ends()) >= 2, 10, "both have their line")
+    assert list_ends() == ["EXPIRE /v2/keys/brief", "LeaseExpire"]
 
 
 def test_a_full_disk_holds_nobody_up(tmp_path: Path) -> None:

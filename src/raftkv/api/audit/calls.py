@@ -27,7 +27,6 @@ from raftkv.api.pages.http import Headers, HttpReply, HttpRequest
 from raftkv.api.v2 import access as v2_access
 from raftkv.api.v2.keys import PREFIX
 from raftkv.lease.lessor import Expired
-from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 
 _TXN: Final = b"/etcdserverpb.KV/Txn"
@@ -275,31 +274,20 @@ def _find_user(request: HttpRequest, status: int) -> str:
     return user.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
 
 
-class AuditedExpiry:
-    """Leases that this leader lets end (``host.Waiter``): their keys are deleted without a request."""
+def audit_expired(sink: AuditSink | None, *results: object) -> None:
+    """Log what this member's own commands have let expire; results of other kinds are passed over.
 
-    def __init__(self, sink: AuditSink) -> None:
-        self._sink = sink
-
-    def applied(self, result: object) -> None:
-        """Log those that it concerned: a client or an earlier expiry may have come first."""
-        if not isinstance(result, Expired) or not result.lease_ids:
-            return
-        text = " ".join(map(str, result.lease_ids)).encode()
-        ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
-        ended.deleted = result.keys
-        self._sink.note(ended)
-
-    def ready(self) -> None:
-        """Never called for a write."""
-
-    def rejected(self, rejection: Rejected) -> None:
-        """Another leader lets them end."""
-
-
-def audit_expired(sink: AuditSink | None, events: Sequence[EventV2]) -> None:
-    """Log keys of the v2 API whose time was over: this leader deleted them."""
-    if sink is not None:
-        for event in events:
-            path = f"EXPIRE {PREFIX}{event.node.key}".encode("utf-8", "surrogateescape")
-            sink.note(AuditedRequest(path, b"", NO_SENDER, time.time()))
+    A client or an earlier expiry may have come first: a result has only what it has ended itself.
+    """
+    if sink is None:
+        return
+    for result in results:
+        if isinstance(result, Expired) and result.lease_ids:
+            text = " ".join(map(str, result.lease_ids)).encode()
+            ended = AuditedRequest(LEASE_EXPIRE, text, NO_SENDER, time.time())
+            ended.deleted = result.keys
+            sink.note(ended)
+        elif isinstance(result, list):
+            for event in (one for one in result if isinstance(one, EventV2)):
+                path = f"EXPIRE {PREFIX}{event.node.key}".encode("utf-8", "surrogateescape")
+                sink.note(AuditedRequest(path, b"", NO_SENDER, time.time()))

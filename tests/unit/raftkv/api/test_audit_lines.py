@@ -15,7 +15,7 @@ from etcdwire import messages_lock as ml
 from etcdwire.errors import PERMISSION_DENIED, TIMEOUT, ApiError
 from etcdwire.protobuf import decode, encode
 from raftkv.api import gateway
-from raftkv.api.audit.calls import AuditedExpiry, audit
+from raftkv.api.audit.calls import audit, audit_expired
 from raftkv.api.audit.lines import (
     LEASE_EXPIRE,
     NO_SENDER,
@@ -265,11 +265,9 @@ def test_an_expiry_names_each_key_once_and_only_if_it_deleted_it(host: OneMember
     for key in (b"moved", *keys[1:]):
         host.must("Put", m.PutRequest(key, b"", 7), m.PutResponse)
     void, due = (encode_lease_expire(term, [7]) for term in (host.term + 1, host.term))
-    proposed = [(one, AuditedExpiry(host.audit)) for one in (void, due, due, due)]
     host.must("Put", m.PutRequest(b"moved"), m.PutResponse)
     host.must("Put", m.PutRequest(keys[0], b"", 7), m.PutResponse)
-    for command, waiter in proposed:
-        waiter.applied(host.apply(command))
+    audit_expired(host.audit, *map(host.apply, (void, due, due, due)))
     lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
     assert [change["key"].encode() for line in lines for change in line["changes"]] == keys
 
@@ -279,7 +277,7 @@ def test_an_expiry_names_only_the_leases_that_it_ended(host: OneMember) -> None:
         host.must("LeaseGrant", m.LeaseGrantRequest(60, lease), m.LeaseGrantResponse)
     host.must("LeaseRevoke", m.LeaseRevokeRequest(7), m.LeaseRevokeResponse)
     for named in ([7, 8], [7, 8], []):
-        AuditedExpiry(host.audit).applied(host.apply(encode_lease_expire(host.term, named)))
+        audit_expired(host.audit, host.apply(encode_lease_expire(host.term, named)))
     lines = [line for line in host.audit.lines() if line["method"] == "LeaseExpire"]
     assert [line["leases"] for line in lines] == [["0000000000000008"]]
 
