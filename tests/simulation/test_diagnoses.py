@@ -136,6 +136,8 @@ class Case:
         kinds = {*STILL, "handshakes", *(("cut", "hogs", "slow link") if is_shared else ())}
         if fault.kind in ("slow disk", "slow link", "hogs"):
             kinds |= {"throttled"}
+        if fault.kind == "frozen":
+            kinds |= {"throttled", "hung write"}
         who = 0 if is_shared else fault.member
         if self.list_faults({"down"}, who):  # samples that were in memory only are lost
             kinds |= {"full disk"}
