@@ -2,9 +2,9 @@
 
 Two archivers collect what a cluster writes and bring it into one store, which is away at times. They
 die with what they have not written yet, lose their disks, and go on where the store and their own
-disk end; a compaction may be faster, and a calendar wrong. Whatever the store then holds must be the
-history: each chain of segments has exactly the changes after its beginning, where it ends early a gap
-was reported, and a time gives the revision of that time. Planted bugs must be found.
+disk end; a compaction may be faster, a calendar wrong, and a machine asleep. Whatever the store then
+holds must be the history: each chain of segments has exactly the changes after its beginning, where it
+ends early a gap was reported, and a time gives the revision of that time. Planted bugs must be found.
 """
 
 from __future__ import annotations
@@ -44,6 +44,8 @@ class Archiver:
     is_cut_off: bool = False
     error_s: int = 0
     """Of its calendar."""
+    slept_s: int = 0
+    """That its other clock has not counted."""
 
 
 class World:
@@ -51,6 +53,7 @@ class World:
         self.chance = random.Random(seed)
         self.lease_chance = random.Random(seed)
         self.has_wrong_clocks = seed % 3 == 2
+        self.has_sleep = seed % 4 == 0
         self.misdated: set[int] = set()
         """Revisions that were taken by a wrong calendar."""
         self.now = START
@@ -79,6 +82,7 @@ class World:
         steps += [self.upload] * 6 + [self.start] * 3 + [self.cut_off] * 2
         steps += [self.compact, self.die, self.lose, self.move_store]
         steps += [self.reboot] * 2 * self.has_wrong_clocks
+        steps += [self.sleep] * self.has_sleep
         self.go_on(self.archivers[0])
         for _ in range(STEPS):
             self.chance.choice(steps)()
@@ -122,19 +126,27 @@ class World:
             for archiver in self.archivers:
                 self.tick(archiver)
 
+    def sleep(self) -> None:
+        """Both machines, while the cluster writes."""
+        for archiver in self.archivers:
+            archiver.slept_s += 10
+        for _ in range(10):
+            self.write()
+            self.now += 1
+
     def tick(self, archiver: Archiver) -> None:
         collector = archiver.collector
         if collector is None:
             return
         self.look(archiver)
-        if collector.wait_s is not None and collector.wait_s <= self.now:
+        if collector.wait_s is not None and collector.wait_s <= self.now - archiver.slept_s:
             self.finish(archiver)
 
     def look(self, archiver: Archiver) -> None:
         collector = archiver.collector
         if collector is not None and not archiver.is_cut_off:
-            second = self.now + archiver.error_s
-            collector.see(CLUSTER, Look(self.revision, self.now, self.now, second))
+            now_s, second = self.now - archiver.slept_s, self.now + archiver.error_s
+            collector.see(CLUSTER, Look(self.revision, now_s, now_s, second))
             self.check_whole(collector)
             self.ask_for_leases(collector, may_guess=self.lease_chance.random() < 0.3)
 
@@ -176,7 +188,8 @@ class World:
             return
         events = [event for one in self.events[first : first + count] for event in one]
         leases = {event.kv.lease for event in events if event.kv and event.kv.lease}
-        collector.take(list(rows_of(events)), leases, self.now, self.now + archiver.error_s)
+        now_s, second = self.now - archiver.slept_s, self.now + archiver.error_s
+        collector.take(list(rows_of(events)), leases, now_s, second)
         if collector.second > self.now:
             self.misdated |= set(range(first, collector.next_revision))
 
@@ -258,6 +271,7 @@ class World:
             if any(span.first <= begin <= span.last for span in spans):
                 self.check_snapshot(directory, begin, end)
             self.check_restore(directory, begin, newest)
+            self.check_shown(history, end)
             for _ in range(10):
                 self.check_time(history, begin, end)
 
@@ -289,6 +303,14 @@ class World:
 
     def rows(self, first: int, last: int) -> list[Row]:
         return [row for one in self.events[first : last + 1] for row in rows_of(one)]
+
+    def check_shown(self, history: History, end: int) -> None:
+        """A change that is not called late was made shortly before its time."""
+        for segment in () if self.has_wrong_clocks else history.segments(end):
+            first = segment.header.first
+            for moment in segment.moments:
+                assert moment.is_late or self.made[first] >= moment.second - SILENT_S
+                first = moment.revision + 1
 
     def check_time(self, history: History, begin: int, end: int) -> None:
         second = self.chance.randrange(self.made[begin], max(self.made[end], self.made[begin]) + 2)

@@ -42,6 +42,11 @@ class Look(NamedTuple):
     second: int
     """Of the answer."""
 
+    @property
+    def offset_s(self) -> float:
+        """Between the two clocks. It moves when the calendar is set, and while the machine sleeps."""
+        return self.second - self.answered_s
+
 
 @changeable
 class Collector:
@@ -151,10 +156,11 @@ class Collector:
 
     def _knows_time(self, seen: Look) -> bool:
         """Whether changes were made shortly before they were seen, by a calendar that was not set."""
-        former_s, self._offset_s = self._offset_s, seen.second - seen.answered_s
+        former_s, self._offset_s = self._offset_s, seen.offset_s
         if self._before is None or seen.answered_s - self._before.asked_s > SILENT_S:
             return False
-        return former_s is None or abs(self._offset_s - former_s) <= SILENT_S
+        offsets_s = former_s, self._before.offset_s
+        return all(one is None or abs(seen.offset_s - one) <= SILENT_S for one in offsets_s)
 
     def _date(self, rows: Sequence[Row], arrival: Look) -> Iterator[tuple[Sequence[Row], Look]]:
         """Rows with the first look that showed them, or with their arrival if that was earlier."""

@@ -485,6 +485,22 @@ def test_a_calendar_that_fell_behind_leaves_the_revision_in_the_error(tmp_path: 
         history.find_revision(DAY + 6)
 
 
+def test_what_was_made_while_the_archiver_slept_is_late(tmp_path: Path) -> None:
+    """Only its calendar goes on meanwhile, and it has taken no change since its start."""
+    keep(tmp_path, 2, 5)
+    collector = Collector(6, 1, DAY + 5)
+    collector.see(1, Look(5, 100, 100, DAY + 10))
+    collector.see(1, Look(7, 100.5, 100.5, DAY + 3600))
+    for revision in (6, 7):
+        row = encode_key_value(b"k", 2, revision, revision - 1, b"", 0)
+        collector.take([(revision << 21, row)], set(), 100.6, DAY + 3600)
+    made = collector.cut()
+    assert made is not None
+    write_segment(tmp_path, *made)
+    with pytest.raises(ArchiveError, match="revisions 6 to 7 were archived late"):
+        History(tmp_path, 2).find_revision(DAY + 1800)
+
+
 def test_the_times_of_leases_are_gathered_without_a_copy_for_each_segment(tmp_path: Path) -> None:
     """Ten new leases a second made the restore of a day's changes take minutes longer."""
     told = ({1: 30, 2: 0, 3: 0, 4: 30}, {1: 0, 2: 40, 4: 50}, {5: 0})
