@@ -16,12 +16,13 @@ _LOG: Final = logging.getLogger("raftkv")
 
 
 def start_logging(level: str) -> None:
-    """Log to standard error from this level on."""
-    logging.basicConfig(
-        level=_LEVELS[level],
-        format="%(asctime)s %(levelname)s %(name)s: %(message)s",
-        stream=sys.stderr,
-    )
+    """Log to standard error from this level on. Times are UTC, as in all commands."""
+    formatter = logging.Formatter("%(asctime)sZ %(levelname)s %(name)s: %(message)s")
+    formatter.converter = time.gmtime
+    formatter.default_msec_format = "%s.%03d"
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(formatter)
+    logging.basicConfig(level=_LEVELS[level], handlers=[handler])
 
 
 def notify_systemd(text: str) -> None:
