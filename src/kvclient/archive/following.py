@@ -37,6 +37,8 @@ from kvclient.watches import CompactedError, Cursor, Watch, keeps_deletions
 ALL_KEYS: Final = b"\0"
 ANSWERS_MAX: Final = 64
 """Waiting to be taken; then the watch is not read until there is room, and the cluster waits."""
+ANSWER_BYTES: Final = 1 << 20
+"""Each so many count as one more answer: etcd sends a thousand revisions at once, of any size."""
 PAUSE_S: Final = 0.5
 """Before a watch that ended is opened again."""
 REFUSALS_MAX: Final = 120
@@ -56,6 +58,29 @@ Batch = tuple[list[Row], set[int]]
 """Whole revisions, and the leases that they name; none is a sign of life."""
 Answer = tuple[Batch, float, int] | Exception
 """With the time when it came: who takes it may be busy with a segment."""
+
+
+class Backlog(queue.Queue[Answer]):
+    """Answers that wait to be taken. While it is not full, it takes one of any size."""
+
+    def __init__(self) -> None:
+        super().__init__(ANSWERS_MAX)
+        self._count = 0
+
+    def _qsize(self) -> int:
+        return self._count
+
+    def _put(self, item: Answer) -> None:
+        rows = () if isinstance(item, Exception) else item[0][0]
+        count = 1 + sum(len(row) for _, row in rows) // ANSWER_BYTES
+        self.queue.append((item, count))
+        self._count += count
+
+    def _get(self) -> Answer:
+        item: Answer
+        item, count = self.queue.popleft()
+        self._count -= count
+        return item
 
 
 def look_at(client: Client) -> tuple[int, Look]:
@@ -343,7 +368,7 @@ class Following:
         with contextlib.suppress(KvClientError):  # the watch hears of that
             if self._tally is None and not keeps_deletions(self._client.status().version):
                 self._tally = Tally(self._client, self._collector.next_revision - 1)
-        answers: queue.Queue[Answer] = queue.Queue(ANSWERS_MAX)
+        answers = Backlog()
         watch = Watch(self._client, ALL_KEYS, ALL_KEYS)
         watch.cursor = cursor = _CheckedCursor(self._collector, self._client)
         ended = threading.Event()
@@ -371,7 +396,7 @@ class Following:
             ended.set()
             watch.close()
 
-    def _take(self, answers: queue.Queue[Answer]) -> None:
+    def _take(self, answers: Backlog) -> None:
         collector = self._collector
         if self._measure_wait() <= 0:
             self._finish()
@@ -409,7 +434,7 @@ def _read(
     client: Client,
     watch: Watch,
     cursor: RowCursor,
-    answers: queue.Queue[Answer],
+    answers: Backlog,
     ended: threading.Event,
 ) -> None:
     """Pass on changes, and why there are no more."""

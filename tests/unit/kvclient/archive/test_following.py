@@ -20,7 +20,7 @@ from kvclient import Client, RequestError, Unavailable
 from kvclient.archive import ArchiveError, following
 from kvclient.archive.collector import ASKS_MAX, Collector
 from kvclient.archive.errors import DivergedError
-from kvclient.archive.following import REFUSALS_MAX, Following, RowCursor
+from kvclient.archive.following import ANSWERS_MAX, REFUSALS_MAX, Backlog, Following, RowCursor
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 from tests.kit.strict_server import Line, StrictServer
 
@@ -35,6 +35,19 @@ def test_more_changes_than_can_be_numbered_end_it_with_the_remedy(
     assert cursor.take(encode(m.WatchResponse(fragment=True, events=events))) is None
     with pytest.raises(ArchiveError, match="compacted them; then run the command again"):
         cursor.take(encode(m.WatchResponse(events=events)))
+
+
+@pytest.mark.parametrize(("value_bytes", "count"), [(10, ANSWERS_MAX), (20_000, 4), (100_000, 1)])
+def test_fewer_answers_wait_the_larger_they_are(value_bytes: int, count: int) -> None:
+    """An etcd sends a watch that is behind a thousand revisions in each."""
+    backlog, rows = Backlog(), [(0, bytes(value_bytes))] * 1000
+    for _ in range(2):
+        for second in range(count):
+            backlog.put_nowait(((rows, set()), 0.0, second))
+        assert backlog.full()
+        for second in range(count):
+            assert backlog.get_nowait() == ((rows, set()), 0.0, second)
+        assert backlog.empty()
 
 
 def test_a_large_revision_that_comes_again_is_compared_in_linear_time() -> None:
