@@ -161,7 +161,8 @@ class RevisionTimes:
 
     def _forget(self) -> None:
         """A standby has the revisions of its primary, and does not know when they were made."""
-        self._sure_s = float("-inf")
+        self._sure_s, self._compared_s = float("-inf"), self._steady_s()
+        self._offset_s = self._wall_s() - self._compared_s
         if self._last.revision:
             self._last = Moment(0, 0)
             self._waiting = deque(maxlen=SLOTS)

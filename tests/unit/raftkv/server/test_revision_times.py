@@ -334,6 +334,18 @@ def test_a_standby_knows_times_since_it_took_over(member: Member) -> None:
         member.at(5)
 
 
+@pytest.mark.parametrize("step_s", [-3600, 3600])
+def test_a_clock_that_was_set_on_a_standby_leaves_no_trace(member: Member, step_s: int) -> None:
+    member.machine.standby.phase = Phase.FOLLOWING
+    member.wall_s += step_s
+    copied = member.live(10_000, puts=1)
+    member.machine.standby.phase = Phase.PRIMARY
+    member.live(10, puts=1)
+    promoted = 10_000 + step_s
+    assert member.at(promoted + 5) == copied + 5
+    assert member.known.find_moment(copied) == Moment(NOON + promoted, copied + 1, is_late=True)
+
+
 def test_a_member_that_missed_a_copy_and_a_promotion_forgets_the_former_times(
     member: Member,
 ) -> None:
