@@ -18,7 +18,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from itertools import count, cycle, takewhile
+from itertools import count, cycle, product, takewhile
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
@@ -901,6 +901,34 @@ def test_no_compaction_hides_that_the_primary_was_replaced(
     assert len(new.log) == stopped_at, "it was stopped"
 
 
+@pytest.mark.parametrize("is_etcd", [False, True])
+@pytest.mark.parametrize("theirs", ["".join(steps) for steps in product("-pd", repeat=3)])
+@pytest.mark.parametrize("ours", ["--", "p-", "-p", "pp", "pd"])
+def test_no_later_change_hides_that_the_primary_was_replaced(
+    ours: str, theirs: str, clocks: Callable[[World], None], *, is_etcd: bool
+) -> None:
+    """Each revision puts a key, deletes it or leaves it. The last one arrives before the comparison."""
+    world = make_quiet_world(clocks, is_etcd=is_etcd)
+    standby, former, new = world.standbys[1], world.primary, Cluster(1, world.chance)
+    beat = m.RequestOp(request_put=m.PutRequest(b"heartbeat"))
+    changes = {
+        "-": [beat],
+        "p": [beat, m.RequestOp(request_put=m.PutRequest(b"k"))],
+        "d": [beat, m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"k"))],
+    }
+    for cluster, steps in ((former, f"{ours}-"), (new, f"{theirs[:2]}-{theirs[2]}")):
+        for step in steps:
+            cluster.must("Txn", m.TxnRequest(success=changes[step]), m.TxnResponse)
+        world.primary = cluster
+        standby.follow()
+    standby.promote()
+    if standby.phase == Phase.PRIMARY:
+        assert standby.cluster.machine.kv.numbers(b"k") == new.machine.kv.numbers(b"k")
+    else:
+        assert standby.progress.differences
+        assert ours != theirs[:2]
+
+
 def make_quiet_world(clocks: Callable[[World], None], *, is_etcd: bool) -> World:
     world = World(0)
     clocks(world)
@@ -1254,7 +1282,7 @@ def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def trust_as_many_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody looks for keys that were created again after a withheld deletion."""
-    monkeypatch.setattr(lookout, "has_created_twice", lambda *_: False)
+    monkeypatch.setattr(lookout, "has_misfit", lambda *_: False)
 
 
 def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:

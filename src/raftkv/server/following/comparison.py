@@ -73,10 +73,19 @@ def count_keys_here(host: LoopHost, revision: int) -> int:
     return total
 
 
-def has_created_twice(host: LoopHost, after: int, revision: int) -> bool:
-    """Whether a key was created, between two revisions, while the standby still had it.
+def _follows_on(row_id: int, row: bytes, previous: bytes | None) -> bool:
+    """Whether a row can be the next change of a key that had this row, or did not exist."""
+    if row_id & 1:
+        return previous is not None
+    created, version = (row_id >> REVISION_SHIFT, 0) if previous is None else origin_of(previous)
+    return origin_of(row) == (created, version + 1)
 
-    Then its deletion is missing. The index counts on from the former version, and no hash shows that.
+
+def has_misfit(host: LoopHost, after: int, revision: int) -> bool:
+    """Whether a change, between two revisions, does not follow on what the standby had of its key.
+
+    Then a deletion is missing, or the change is of another history. The index counts on from the former
+    version, which neither a hash nor the present keys show.
 
     Raises:
         NotAppliedError: it has those revisions no more.
@@ -90,9 +99,11 @@ def has_created_twice(host: LoopHost, after: int, revision: int) -> bool:
         for count, (row_id, row) in enumerate(kv.rows_from(first)):
             if row_id >= end or count >= SEARCH_ROWS or size_bytes >= SEARCH_BYTES:
                 return False, row_id
-            if origin_of(row)[1] == 1 and kv.previous_id(key_of(row), row_id):
+            previous_id = kv.previous_id(key_of(row), row_id)
+            previous = kv.row(previous_id) if previous_id else None
+            if not _follows_on(row_id, row, previous):
                 return True, end
-            size_bytes += len(row)
+            size_bytes += len(row) + len(previous or b"")
         return False, end
 
     is_found, next_id = False, after + 1 << REVISION_SHIFT
@@ -168,7 +179,7 @@ class Histories:
         if compacted > 1 and not source.has_compacted(compacted - 1):
             return f"the primary still has revision {compacted - 1}, which is compacted here"
         if read_status(source.client) is None:
-            return self._compare_keys()  # an etcd may take no writes while it hashes
+            return self._compare_keys(compacted)  # an etcd may take no writes while it hashes
         if source.find_compacted(compacted) > compacted:
             raise NotAppliedError("a compaction is not here yet")
         ours = self._hash_here()
@@ -186,15 +197,20 @@ class Histories:
         endpoint = client.preferred_endpoint
         return client.call(path, request, response, endpoint=endpoint, timeout_s=self._answer_s)
 
-    def _compare_keys(self) -> str:
-        """The same by reading all keys of the present revision, if the primary is small."""
+    def _compare_keys(self, compacted: int) -> str:
+        """The same by reading all keys of the present revision, if the primary is small.
+
+        Changes that have arrived since the break may have overwritten each one that differed.
+        """
         if self._source.client.status().db_size_in_use_bytes > READ_BYTES_MAX:
             return ""
         revision = ask_loop(self._host, lambda: self._host.machine.kv.revision)
         pairs = zip_longest(self._read_here(revision), self._read_there(revision))
-        if all(ours == theirs for ours, theirs in pairs):
-            return ""
-        return f"the primary has other keys at revision {revision}"
+        if any(ours != theirs for ours, theirs in pairs):
+            return f"the primary has other keys at revision {revision}"
+        if has_misfit(self._host, compacted, revision):
+            return f"the primary has another history up to revision {revision}"
+        return ""
 
     def _read_there(self, revision: int) -> Iterator[m.KeyValue]:
         key = _ALL
