@@ -8,13 +8,13 @@ import os
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
 import pytest
 
-from etcdwire.messages import PutRequest
+from etcdwire.messages import PutRequest, RangeRequest
 from etcdwire.protobuf import encode
 from raftkv.api.audit.lines import LEASE_EXPIRE, NO_SENDER, PUT, AuditedRequest, AuditFilter
 from raftkv.server.audit_files import AuditFiles
@@ -25,6 +25,7 @@ from raftkvctl.__main__ import run
 from tests.integration.daemon.test_audit_log import read_lines
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
+from tests.kit.wire import Wire
 
 
 @contextmanager
@@ -178,3 +179,26 @@ def test_a_member_of_low_priority_searches_and_hashes(tmp_path: Path) -> None:
         cluster.start_members()
         for command in ("audit key", "diagnose", "user add ann:pw"):
             assert run(["--endpoints", member.client_url, *command.split()]) == 0
+
+
+def test_a_large_read_that_its_client_breaks_off_is_logged(tmp_path: Path) -> None:
+    file = tmp_path / "audit.log"
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}", "--audit-log-reads")) as one:
+        with one.client() as client:
+            for number in range(40):
+                client.put(f"secrets/{number}", bytes(1 << 20))
+        with closing(Wire(one.endpoints[0])) as wire:
+            wire.call(b"KV/Range", encode(RangeRequest(b"secrets/", b"secrets0")), end=True)
+            wire.flush()
+            received = 0
+            while received < 30_000:  # within the first window of HTTP/2
+                received += len(wire.socket.recv(1 << 16))
+
+        def list_reads() -> list[dict]:
+            return [line for line in read_lines(file) if line["method"] == "Range"]
+
+        wait_for(list_reads, 10, "it is logged")
+        assert one.members[0].stop() == 0
+    (line,) = list_reads()
+    assert (line["key"], line["result"]) == ("secrets/", "the answer was not sent to its end")
+    assert 0 < line["keys"] < 40

@@ -180,8 +180,11 @@ class _AuditedBody:
 
     @property
     def is_open(self) -> bool:
-        """Whether the client still listens."""
-        return self._body.is_open
+        """Whether the client still listens. Who hears that it does not calls nothing more."""
+        is_open = self._body.is_open
+        if not is_open:
+            self._break_off()
+        return is_open
 
     def send(self, piece: bytes) -> None:
         """Send a piece. Only those of a range consist of whole fields, the first of its header."""
@@ -199,9 +202,14 @@ class _AuditedBody:
 
     def abort(self) -> None:
         """The rest will never come."""
-        self._request.error = "the answer was not sent to its end"
-        self._request.end()
+        self._break_off()
         self._body.abort()
+
+    def _break_off(self) -> None:
+        """Log it once: the client may have read a part."""
+        if not self._request.error:
+            self._request.error = "the answer was not sent to its end"
+            self._request.end()
 
 
 def _keys_of(host: Host, message: bytes) -> Sequence[bytes]:
