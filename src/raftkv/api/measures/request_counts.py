@@ -78,7 +78,7 @@ class RequestCounts:
         took_us = max(int((request.ended_s - request.began_s) * 1_000_000), 0)
         received, sent = len(request.message), request.streamed_bytes or len(request.answer)
         key = _key_of(request)
-        client = request.sender.remote.rpartition(":")[0] or request.sender.remote
+        client = request.sender.remote.rpartition(":")[0].strip("[]") or request.sender.remote
         method = request.path.rpartition(b"/")[2] if request.path[:1] == b"/" else request.path
         prefix = group_of(key, b"", 0) or key
         user = request.sender.user

@@ -514,7 +514,9 @@ def address_of(transport: asyncio.BaseTransport) -> str:
     peer = transport.get_extra_info("peername")
     if peer is None:  # the kernel forgets it once the caller has reset the connection
         return "an unknown address"
-    return f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "a local socket"
+    if not isinstance(peer, tuple):
+        return "a local socket"
+    return f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
 
 
 def internal_error(error: Exception) -> ApiError:

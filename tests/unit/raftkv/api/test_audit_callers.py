@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from asyncio import BaseTransport
+
 import pytest
 
 from etcdwire import messages as m
@@ -12,6 +14,7 @@ from raftkv.api.audit.lines import NO_SENDER
 from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import RANGE_STREAM_PATH, UNARY_BY_GATEWAY
+from raftkv.server.sockets.connection import address_of
 from tests.kit.one_member import Laggard, OneMember
 from tests.unit.raftkv.api.test_audit_lines import Reply, Sink
 from tests.unit.raftkv.api.test_auth import secured
@@ -75,3 +78,10 @@ def test_a_watch_of_version_2_is_a_read(*, reads: bool) -> None:
     member.audit = sink = Sink(reads=reads)
     plain.handle(member, HttpRequest("GET", "/v2/keys/a", "wait=true", {}, b""), Reply())
     assert [line["method"] for line in sink.lines()] == ["GET /v2/keys/a"] * reads
+
+
+@pytest.mark.parametrize(
+    ("peer", "text"), [(("10.0.0.9", 80), "10.0.0.9:80"), (("fd00::9", 80, 0, 0), "[fd00::9]:80")]
+)
+def test_a_port_stands_apart_from_its_address(peer: tuple, text: str) -> None:
+    assert address_of(BaseTransport({"peername": peer})) == text
