@@ -29,7 +29,8 @@ DATABASE_FULL: Final = Cause(
     -1,
     "the quota of the database was reached (alarm NOSPACE)",
     "see raftkvctl usage for what fills it (it leaves out keys of version 2); delete that, compact "
-    "and defragment, or raise the quota; if a member is down, also run raftkvctl alarm disarm",
+    "and defragment, or raise the quota; if a member is down, also run raftkvctl alarm disarm, "
+    "but not while alarm list shows CORRUPT: it ends all alarms",
     is_shared=True,
 )
 CORRUPT: Final = Cause(
