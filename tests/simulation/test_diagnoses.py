@@ -202,6 +202,14 @@ def test_a_history(seed: int, tmp_path: Path) -> None:
     draw(seed, tmp_path).check()
 
 
+def test_a_clock_that_goes_back_in_an_absence_hides_no_restart(tmp_path: Path) -> None:
+    faults = [Fault("down", 1, 57, 97), Fault("clock", 1, 89, 999, -3600)]
+    case = Case(History(random.Random(0), 1, faults, tmp_path), 160)
+    (problem,) = case.problems
+    assert problem.cause is causes.RESTART
+    assert case.find_span(problem) == pytest.approx((97, 97), abs=1)
+
+
 STORIES: dict[str, list[tuple]] = {
     "a slow link after a clock went back": [("clock", 1, 30, 999, -3600), ("slow link", 2, 50, 62, 0.08)],
     "a slow link and a new leader": [("slow link", 2, 30, 999, 0.08), ("lead", 2, 60, 61)],
@@ -224,6 +232,10 @@ STORIES: dict[str, list[tuple]] = {
     "a log write that hangs": [("hung write", 2, 30, 33)],
     "a suspended machine": [("asleep", 2, 30, 70)],
     "a suspension amid slow round trips": [("slow link", 2, 40, 47, 0.28), ("asleep", 1, 44, 84)],
+    "a suspension of who is asked": [("asleep", 1, 30.6, 70.6), ("asleep", 3, 66.9, 74.9)],
+    "a suspension after late answers": [("throttled", 2, 51, 63, 0.002), ("asleep", 1, 57, 97)],
+    "an alarm that ends while one is cut off": [("quota", 1, 30, 45), ("cut", 2, 40, 999)],
+    "an alarm that ends while the leader is cut off": [("corrupt", 1, 30, 45), ("cut", 1, 40, 100)],
     "a standby that takes over": [("taken over", 1, 30, 999)],
     "damage, and later a standby": [("corrupt", 1, 30, 45), ("taken over", 1, 80, 999)],
 }  # fmt: skip

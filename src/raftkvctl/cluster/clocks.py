@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import Final
 
 from etcdwire.own_services.samples import MemberSample
-from raftkvctl.cluster.causes import CLOCK_WRONG
+from raftkvctl.cluster.causes import CLOCK_WRONG, RESTART
 from raftkvctl.cluster.diagnosis import GAP_MS, MemberHistory, Problem
 from raftkvctl.cluster.links import SKEW_MS
 
@@ -21,6 +21,7 @@ WRONG_CLOCK_MS: Final = 5000
 SYNCHRONISED_MS: Final = 600_000
 """A machine that starts with a wrong clock has the right time after so long."""
 SAME_START_MS: Final = 1000
+LEFT_OUT: Final = "its earlier samples are left out, as its clock has gone back since"
 _UPTIME: Final = attrgetter("uptime_ms")
 _ENDED: Final = attrgetter("ended_ms")
 
@@ -32,7 +33,10 @@ def find_usual_clock(members: Sequence[MemberHistory]) -> int:
 
 
 def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:
-    """Name the clocks that differ from most others', and give their samples the time of these."""
+    """Name the clocks that differ from most others', and give their samples the time of these.
+
+    Also name a restart of which no sample is left to tell.
+    """
     usual_ms = find_usual_clock(members)
     found = []
     for member in members:
@@ -41,9 +45,12 @@ def compare_clocks(members: Sequence[MemberHistory], now_ms: int) -> list[Proble
             text = f"it is {abs(ahead_ms) / 1000:.0f} s {'ahead' if ahead_ms > 0 else 'behind'}"
             found.append(Problem(CLOCK_WRONG, member.name, "", now_ms, now_ms, text, 1))
         _correct_late_readings(member.samples)
-        runs = _list_runs(member.samples)
-        runs = _place_runs(runs, ahead_ms if abs(ahead_ms) >= SKEW_MS else 0, now_ms)
+        all_runs = _list_runs(member.samples)
+        runs = _place_runs(all_runs, ahead_ms if abs(ahead_ms) >= SKEW_MS else 0, now_ms)
         _restore_pauses(runs)
+        if len(runs) == 1 < len(all_runs) and not member.is_just_started:
+            start_ms = _find_start_ms(runs[0].samples[0])
+            found.append(Problem(RESTART, member.name, "", start_ms, start_ms, LEFT_OUT, 1))
         member.samples = sorted((one for run in runs for one in run.samples), key=_ENDED)
     return found
 

@@ -29,6 +29,7 @@ from raftkvctl.cluster.diagnosis import (
     GAP_MS,
     MemberHistory,
     Problem,
+    correct_alarms,
     correct_leader_changes,
     describe,
     find_alarms,
@@ -115,6 +116,7 @@ def list_problems(members: Sequence[MemberHistory], now_ms: int) -> list[Problem
     """Correct the times of the samples, and find all that they and the present tell."""
     wrong_clocks = compare_clocks(members, now_ms)
     correct_leader_changes(members)
+    correct_alarms(members)
     present = (*look_at_part(members, now_ms), *wrong_clocks, *find_new_starts(members, now_ms))
     found = (*present, *find_problems(members, find_alarms(members, now_ms)))
     # An alarm that is still on comes first: it stops all writes.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import field
 from itertools import chain
@@ -82,6 +82,8 @@ BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
+INTERVAL_MS: Final = 5000
+"""Of a sample, unless its member was late."""
 LOST_MS: Final = 4000
 """A gap in which a sample is missing."""
 DAY_MS: Final = 86_400_000
@@ -176,6 +178,37 @@ def correct_leader_changes(members: Sequence[MemberHistory]) -> None:
         if (first := firsts.get(one.term, one)) is not one:
             first.leader_changes = max(first.leader_changes, one.leader_changes)
             one.leader_changes = 0
+
+
+def correct_alarms(members: Sequence[MemberHistory]) -> None:
+    """Leave out alarms that the best informed member did not have at that time.
+
+    One that was away or is cut off does not know that an alarm has ended.
+    """
+    for member in members:
+        for one in member.samples:
+            if not (one.is_database_full or one.is_corrupt or one.is_stopped):
+                continue
+            told = [_list_witnesses(other, one) for other in (member, *members)]
+            best = max(told, key=lambda pair: pair[0])[1]  # among equals its own
+            one.is_database_full &= any(other.is_database_full for other in best)
+            one.is_corrupt &= any(other.is_corrupt for other in best)
+            one.is_stopped &= any(other.is_stopped for other in best)
+
+
+def _list_witnesses(
+    member: MemberHistory, sample: MemberSample
+) -> tuple[tuple[int, bool], list[MemberSample]]:
+    """How well a member was informed in the last seconds of a sample, and its own samples of those."""
+    first = bisect_right(member.samples, sample.ended_ms - INTERVAL_MS, key=_ENDED)
+    last = bisect_left(member.samples, sample.ended_ms, key=_ENDED)
+    near = [
+        one
+        for one in member.samples[first : last + 1]
+        if one.ended_ms - one.interval_ms <= sample.ended_ms and one.version >= sample.version
+    ]
+    ranks = [(one.term, one.leader_id == member.member_id) for one in near if one.leader_id]
+    return max(ranks, default=(0, False)), near
 
 
 def find_new_starts(members: Sequence[MemberHistory], now_ms: int) -> list[Problem]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, pairwise
 from operator import attrgetter
 from typing import Final
 
@@ -59,7 +59,8 @@ class Links:
     def __init__(
         self, names: Mapping[int, str], samples: Mapping[int, Sequence[MemberSample]]
     ) -> None:
-        self._names, self._samples = names, samples
+        self._names = names
+        self._samples = {one: _list_unbroken(own) for one, own in samples.items()}
         trips: dict[frozenset[int], list[int]] = {}
         for own_id, own in samples.items():
             for peer in chain.from_iterable(sample.peers for sample in own):
@@ -122,6 +123,17 @@ class Links:
         last = bisect_left(samples, sample.ended_ms + SKEW_MS, key=_ENDED)
         near = samples[first : last + 1]
         return [one for one in near if one.ended_ms - one.interval_ms < sample.ended_ms + SKEW_MS]
+
+
+def _list_unbroken(samples: Sequence[MemberSample]) -> list[MemberSample]:
+    """Those without a suspension: an interval leaves that out, and so does not tell when it began."""
+    kept = list(samples[:1])
+    for former, one in pairwise(samples):
+        is_next = abs(one.uptime_ms - one.interval_ms - former.uptime_ms) <= 1
+        gap_us = 1000 * (one.ended_ms - one.interval_ms - former.ended_ms)
+        if not (is_next and gap_us >= STANDSTILL_US):
+            kept.append(one)
+    return kept
 
 
 def _find_sent_ms(sample: MemberSample, peer: PeerSample) -> int:

@@ -127,7 +127,7 @@ class Member:
         self.is_disk_full = self.turns = False
         self.membership = history
         self.machine = SimpleNamespace(
-            alarms=history.alarms,
+            alarms=Alarms(),
             kv=SimpleNamespace(revision=1, compact_revision=0),
             tree=SimpleNamespace(index=0),
             hub=SimpleNamespace(watchers_count=0),
@@ -206,6 +206,8 @@ class Member:
     def _learn_leader(self) -> None:
         history = self.history
         leader_id = history.leader_id if history.is_present(self.member_id) else 0
+        if "cut" not in self.faults or not history.leader_id:
+            self.machine.alarms = Alarms(history.alarms.active)
         if (leader_id, history.term) != (self.leader_id, self.term):
             self.leader_id, self.term = leader_id, history.term
             self.figures.leader_changes += bool(leader_id)
