@@ -210,6 +210,13 @@ def test_a_clock_that_goes_back_in_an_absence_hides_no_restart(tmp_path: Path) -
     assert case.find_span(problem) == pytest.approx((97, 97), abs=1)
 
 
+def test_a_member_that_was_paused_is_no_witness_against_an_alarm(tmp_path: Path) -> None:
+    faults = [Fault("frozen", 3, 30, 90), Fault("quota", 1, 40, 50), Fault("lead", 2, 70, 71)]
+    case = Case(History(random.Random(0), 3, faults, tmp_path), 120)
+    (problem,) = (one for one in case.problems if one.cause is causes.DATABASE_FULL)
+    assert case.find_span(problem) == pytest.approx((40, 50), abs=SAMPLE_S)
+
+
 STORIES: dict[str, list[tuple]] = {
     "a slow link after a clock went back": [("clock", 1, 30, 999, -3600), ("slow link", 2, 50, 62, 0.08)],
     "a slow link and a new leader": [("slow link", 2, 30, 999, 0.08), ("lead", 2, 60, 61)],

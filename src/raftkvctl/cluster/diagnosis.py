@@ -82,8 +82,8 @@ BEHIND_MS: Final = 10_000
 """A standby that keeps up is behind by less than a second."""
 GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
-INTERVAL_MS: Final = 5000
-"""Of a sample, unless its member was late."""
+INTERVAL_MS: Final = 6000
+"""A member that is not late takes a sample within so long."""
 LOST_MS: Final = 4000
 """A gap in which a sample is missing."""
 DAY_MS: Final = 86_400_000
@@ -207,7 +207,11 @@ def _list_witnesses(
         for one in member.samples[first : last + 1]
         if one.ended_ms - one.interval_ms <= sample.ended_ms and one.version >= sample.version
     ]
-    ranks = [(one.term, one.leader_id == member.member_id) for one in near if one.leader_id]
+    ranks = [
+        (one.term, one.leader_id == member.member_id)
+        for one in near
+        if one.leader_id and one.ended_ms <= sample.ended_ms  # a later one has a later term
+    ]
     return max(ranks, default=(0, False)), near
 
 
