@@ -233,7 +233,8 @@ class AuditLog(threading.Thread):
     def _change_file(self) -> None:
         file = self._open_pipe() if self._is_pipe else self._open()
         self._sync()
-        os.close(self._file)
+        with contextlib.suppress(OSError):  # it is closed even so, and its number is free
+            os.close(self._file)
         self._file, self._is_name_synced = file, False
 
     def _move_full(self, size: int) -> None:
@@ -286,7 +287,11 @@ class AuditLog(threading.Thread):
 
     def _append(self, data: bytes) -> bool:
         """Append whole lines, or nothing. Where a part cannot be taken back, only the rest waits."""
-        status, size, count = os.fstat(self._file), len(data), data.count(b"\n")
+        try:
+            status, size, count = os.fstat(self._file), len(data), data.count(b"\n")
+        except OSError as error:  # a network file system asks its server
+            self._note_failure(error)
+            return False
         try:
             may_be_read = self._path == "stderr" or (self._is_pipe and not self._has_failed)
             if not (status.st_nlink or may_be_read):  # deleted

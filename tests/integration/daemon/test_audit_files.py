@@ -6,6 +6,7 @@ import errno
 import fcntl
 import os
 import signal
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -83,6 +84,30 @@ def test_lines_whose_sync_failed_count_as_dropped(
         wait_for(lambda: files.search((b"k", b""), 0, 0, 0).dropped, 10, "a search says so")
         note(log, b"next")
     assert [line.get("dropped") for line in read_lines(file)] == [None, 1, None]
+
+
+@pytest.mark.parametrize("name", ["close", "fstat"])
+def test_the_log_outlasts_a_failure_of_a_network_file_system(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A descriptor is gone even if closing it fails: its number goes to the next file."""
+    file, other, real = tmp_path / "audit.log", tmp_path / "other", getattr(os, name)
+    failed: list[int] = []
+
+    def fail(descriptor: int) -> object:
+        result = real(descriptor)
+        if threading.current_thread() is log and not failed:
+            failed.append(os.open(other, os.O_WRONLY | os.O_CREAT))
+            raise OSError(errno.ESTALE, "Stale file handle")
+        return result
+
+    with running(file) as log:
+        monkeypatch.setattr(os, name, fail)
+        log.reopen()
+        note(log, b"k")
+        wait_for(lambda: read_lines(file), 10, "it is written")
+    os.close(*failed)
+    assert not other.read_bytes()
 
 
 def test_a_pipe_is_left_to_its_reader(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
