@@ -387,7 +387,7 @@ def _look(
         text = f"programs waited for memory {sample.memory_waiting / 10:.0f} % of the time"
         yield MEMORY, "", text, sample.memory_waiting
     if former is not None and not (sample.leader_id or former.leader_id):
-        yield NO_LEADER, "", "for longer than an election takes", 1
+        yield NO_LEADER, "", "for five seconds or more", 1
     is_slow = sample.sync_mean_us >= SLOW_SYNC_US or sample.sync_longest_us >= LONG_SYNC_US
     # Whoever waits for a core is late with everything, and so are syncs.
     lacks_core = max(sample.cpu_waiting, sample.throttled) >= WAITING
