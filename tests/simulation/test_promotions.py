@@ -1282,7 +1282,7 @@ def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def trust_as_many_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody looks for keys that were created again after a withheld deletion."""
-    monkeypatch.setattr(lookout, "has_misfit", lambda *_: False)
+    monkeypatch.setattr(lookout, "find_misfits", lambda *_: ())
 
 
 def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,8 +1,10 @@
-"""An etcd that compacts just where a slow watch stands: older ones then withhold that revision's deletions."""
+"""Older etcd: it withholds the deletions of a compacted revision from a slow watch, and migrates v2 keys."""
 
 from __future__ import annotations
 
 import signal
+import subprocess
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -131,3 +133,24 @@ def test_it_compacts_although_the_primary_does_so_within_each_look(
             other.compact(revision)
         wait_for(lambda: client.hash_kv().compact_revision > revision, 60, "it compacts")
         assert copies_of(standby) == 1
+
+
+@pytest.mark.parametrize("migrations_count", [1, 2])
+def test_keys_that_were_migrated_from_v2_are_no_other_history(
+    engine: str, migrations_count: int, tmp_path: Path
+) -> None:
+    with Cluster(engine, tmp_path) as primary, primary.client() as source:
+        member = primary.members[0]
+        for _ in range(migrations_count):
+            for form in (b"value=1", b"value=2&prevValue=1"):
+                url = f"{member.client_url}/v2/keys/k"
+                urllib.request.urlopen(urllib.request.Request(url, form, method="PUT")).close()
+            member.stop()
+            migration = ["etcdctl", "migrate", "--data-dir", str(tmp_path / member.name)]
+            subprocess.run(migration, check=True, capture_output=True)
+            primary.start_members()
+        with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
+            wait_equal(client, source)
+            wait_for(lambda: not standby_command(standby, "promote"), 20, "it takes over")
+            assert copies_of(standby) == 1
+            assert client.get("/k") == b"2"

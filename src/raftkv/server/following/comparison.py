@@ -18,7 +18,7 @@ from etcdwire import messages as m
 from etcdwire.changes.rows import REVISION_SHIFT, key_of, origin_of
 from etcdwire.errors import ApiError
 from etcdwire.protobuf import Message, decode
-from kvclient import KvClientError
+from kvclient import KvClientError, RequestError
 from kvclient.archive.phases import read_status
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
 from raftkv.server.following.source import Source
@@ -45,6 +45,8 @@ _ALL: Final = b"\0"
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 _Answer = TypeVar("_Answer", bound=Message)
+_Misfit = tuple[bytes, int, bytes | None]
+"""A key, the revision of its change, and the row that it had before, if it existed."""
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -77,12 +79,14 @@ def _follows_on(row_id: int, row: bytes, previous: bytes | None) -> bool:
     """Whether a row can be the next change of a key that had this row, or did not exist."""
     if row_id & 1:
         return previous is not None
-    created, version = (row_id >> REVISION_SHIFT, 0) if previous is None else origin_of(previous)
+    if previous is None:  # ``etcdctl migrate`` gives a first version an earlier create revision
+        return origin_of(row)[1] == 1
+    created, version = origin_of(previous)
     return origin_of(row) == (created, version + 1)
 
 
-def has_misfit(host: LoopHost, after: int, revision: int) -> bool:
-    """Whether a change, between two revisions, does not follow on what the standby had of its key.
+def find_misfits(host: LoopHost, after: int, revision: int) -> Iterator[_Misfit]:
+    """Changes, between two revisions, that do not follow on what the standby had of their keys.
 
     Then a deletion is missing, or the change is of another history. The index counts on from the former
     version, which neither a hash nor the present keys show.
@@ -92,27 +96,28 @@ def has_misfit(host: LoopHost, after: int, revision: int) -> bool:
     """
     end = revision + 1 << REVISION_SHIFT
 
-    def search_slice(first: int) -> tuple[bool, int] | None:
+    def search_slice(first: int) -> tuple[_Misfit | None, int] | None:
         kv, size_bytes = host.machine.kv, 0
         if kv.refusal is not None or kv.compact_revision > after:
             return None
         for count, (row_id, row) in enumerate(kv.rows_from(first)):
             if row_id >= end or count >= SEARCH_ROWS or size_bytes >= SEARCH_BYTES:
-                return False, row_id
+                return None, row_id
             previous_id = kv.previous_id(key_of(row), row_id)
             previous = kv.row(previous_id) if previous_id else None
             if not _follows_on(row_id, row, previous):
-                return True, end
+                return (key_of(row), row_id >> REVISION_SHIFT, previous), row_id + 1
             size_bytes += len(row) + len(previous or b"")
-        return False, end
+        return None, end
 
-    is_found, next_id = False, after + 1 << REVISION_SHIFT
+    next_id = after + 1 << REVISION_SHIFT
     while next_id < end:
         found = ask_loop(host, partial(search_slice, next_id))
         if found is None:
             raise NotAppliedError("the rows here have changed")
-        is_found, next_id = found
-    return is_found
+        misfit, next_id = found
+        if misfit is not None:
+            yield misfit
 
 
 class Comparison(threading.Thread):
@@ -208,9 +213,23 @@ class Histories:
         pairs = zip_longest(self._read_here(revision), self._read_there(revision))
         if any(ours != theirs for ours, theirs in pairs):
             return f"the primary has other keys at revision {revision}"
-        if has_misfit(self._host, compacted, revision):
+        if not all(map(self._is_there_too, find_misfits(self._host, compacted, revision))):
             return f"the primary has another history up to revision {revision}"
         return ""
+
+    def _is_there_too(self, misfit: _Misfit) -> bool:
+        """Whether the primary's own history has it, so that each new copy would bring it again.
+
+        ``etcdctl migrate`` writes its rows over and beside those that a key had.
+        """
+        key, revision, previous = misfit
+        try:
+            before = self._ask(_RANGE, m.RangeRequest(key, revision=revision - 1), m.RangeResponse)
+        except RequestError as error:
+            if "compacted" not in error.message:
+                raise
+            return False
+        return before.kvs == ([decode(m.KeyValue, previous)] if previous else [])
 
     def _read_there(self, revision: int) -> Iterator[m.KeyValue]:
         key = _ALL

@@ -31,7 +31,7 @@ from raftkv.replica.state.standby import (
 )
 from raftkv.server.following import etcd_stop
 from raftkv.server.following.calls import announce
-from raftkv.server.following.comparison import count_keys_here, has_misfit
+from raftkv.server.following.comparison import count_keys_here, find_misfits
 from raftkv.server.following.course import split_leases
 from raftkv.server.following.download import Download
 from raftkv.server.following.proposals import (
@@ -268,7 +268,7 @@ class Lookout(threading.Thread):
         if theirs is None:
             return False
         ours = count_keys_here(self._host, revision)
-        if ours != theirs or has_misfit(self._host, here.compact_revision, revision):
+        if ours != theirs or any(find_misfits(self._host, here.compact_revision, revision)):
             self._progress.ask_for_copy(here.number, MISSED.format(revision))
             raise NotAppliedError(MISSED.format(revision))
         return True
