@@ -40,7 +40,7 @@ from raftkv.api.services import UNARY
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import VOID, Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.following import calls, etcd_stop, lookout, switch
+from raftkv.server.following import calls, comparison, etcd_stop, lookout, switch
 from raftkv.server.following.comparison import Comparison
 from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.lookout import Lookout
@@ -844,6 +844,26 @@ def test_a_slow_comparison_ends_and_holds_no_promotion_up(
     Comparison(cast(Any, standby.leader), source, standby.progress, differences.append).run()
     assert differences == [""]
     began_s = world.now_s
+    standby.promote()
+    assert standby.phase == Phase.PRIMARY
+    assert world.now_s - began_s <= 2 * switch.OWN_COMPARISON_S
+
+
+def test_a_long_history_of_an_etcd_holds_no_promotion_up(
+    clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = make_quiet_world(clocks, is_etcd=True)
+    standby, began_s = world.standbys[1], world.now_s
+    for _ in range(30):
+        world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
+    standby.follow()
+
+    def take_a_second(*_: object) -> bool:
+        world.now_s += 1
+        return True
+
+    monkeypatch.setattr(comparison, "SEARCH_ROWS", 1)
+    monkeypatch.setattr(comparison, "_follows_on", take_a_second)
     standby.promote()
     assert standby.phase == Phase.PRIMARY
     assert world.now_s - began_s <= 2 * switch.OWN_COMPARISON_S

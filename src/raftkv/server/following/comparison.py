@@ -85,14 +85,16 @@ def _follows_on(row_id: int, row: bytes, previous: bytes | None) -> bool:
     return origin_of(row) == (created, version + 1)
 
 
-def find_misfits(host: LoopHost, after: int, revision: int) -> Iterator[_Misfit]:
+def find_misfits(
+    host: LoopHost, after: int, revision: int, is_over: Callable[[], bool]
+) -> Iterator[_Misfit]:
     """Changes, between two revisions, that do not follow on what the standby had of their keys.
 
     Then a deletion is missing, or the change is of another history. The index counts on from the former
     version, which neither a hash nor the present keys show.
 
     Raises:
-        NotAppliedError: it has those revisions no more.
+        NotAppliedError: it has those revisions no more, or ``is_over`` said so.
     """
     end = revision + 1 << REVISION_SHIFT
 
@@ -113,8 +115,8 @@ def find_misfits(host: LoopHost, after: int, revision: int) -> Iterator[_Misfit]
     next_id = after + 1 << REVISION_SHIFT
     while next_id < end:
         found = ask_loop(host, partial(search_slice, next_id))
-        if found is None:
-            raise NotAppliedError("the rows here have changed")
+        if found is None or is_over():
+            raise NotAppliedError("the rows here have changed, or it was stopped")
         misfit, next_id = found
         if misfit is not None:
             yield misfit
@@ -213,7 +215,8 @@ class Histories:
         pairs = zip_longest(self._read_here(revision), self._read_there(revision))
         if any(ours != theirs for ours, theirs in pairs):
             return f"the primary has other keys at revision {revision}"
-        if not all(map(self._is_there_too, find_misfits(self._host, compacted, revision))):
+        misfits = find_misfits(self._host, compacted, revision, self._is_over)
+        if not all(map(self._is_there_too, misfits)):
             return f"the primary has another history up to revision {revision}"
         return ""
 

@@ -268,7 +268,8 @@ class Lookout(threading.Thread):
         if theirs is None:
             return False
         ours = count_keys_here(self._host, revision)
-        if ours != theirs or any(find_misfits(self._host, here.compact_revision, revision)):
+        misfits = find_misfits(self._host, here.compact_revision, revision, self._is_over.is_set)
+        if ours != theirs or any(misfits):
             self._progress.ask_for_copy(here.number, MISSED.format(revision))
             raise NotAppliedError(MISSED.format(revision))
         return True
