@@ -199,6 +199,12 @@ def test_a_cluster_lets_in_no_limited_users_before_it_follows():
     assert decide_access(promoted).step is not None
 
 
+def test_a_cluster_that_keys_of_v2_keep_from_following_lets_its_users_in_again():
+    view = view_of(member(0), is_empty=True, follow_problem="it holds data of its own")
+    facts = facts_of(view=view, is_leader=True, is_to_follow=True, access=UNKNOWN)
+    assert decide_access(facts).step is not None
+
+
 @pytest.mark.parametrize("access", ["", OFF])
 @pytest.mark.parametrize("phase", ["copying", "following", "handing-over", "retired"])
 def test_a_cluster_in_plain_http_stays_so_while_it_takes_no_writes(phase, access):

@@ -142,6 +142,8 @@ def is_about_to_follow(facts: Facts) -> bool:
     view = facts.view
     if not (facts.is_to_follow and facts.settings.has_auth) or view is None:
         return False
+    if view.follow_problem:  # it may have keys of version 2, which no revision shows
+        return False
     return view.has_quorum and view.is_empty and view.standby is None and not view.is_promoted
 
 
