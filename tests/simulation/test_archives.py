@@ -127,12 +127,15 @@ class World:
                 self.tick(archiver)
 
     def sleep(self) -> None:
-        """Both machines, while the cluster writes."""
-        for archiver in self.archivers:
-            archiver.slept_s += 10
+        """Both machines, while the cluster writes. The answer to a look may be on its way."""
+        revision = self.revision
         for _ in range(10):
             self.write()
             self.now += 1
+        for archiver in self.archivers:
+            archiver.slept_s += 10
+            if self.chance.random() < 0.5:
+                self.look(archiver, revision)
 
     def tick(self, archiver: Archiver) -> None:
         collector = archiver.collector
@@ -142,11 +145,11 @@ class World:
         if collector.wait_s is not None and collector.wait_s <= self.now - archiver.slept_s:
             self.finish(archiver)
 
-    def look(self, archiver: Archiver) -> None:
+    def look(self, archiver: Archiver, revision: int = 0) -> None:
         collector = archiver.collector
         if collector is not None and not archiver.is_cut_off:
             now_s, second = self.now - archiver.slept_s, self.now + archiver.error_s
-            collector.see(CLUSTER, Look(self.revision, now_s, now_s, second))
+            collector.see(CLUSTER, Look(revision or self.revision, now_s, now_s, second))
             self.check_whole(collector)
             self.ask_for_leases(collector, may_guess=self.lease_chance.random() < 0.3)
 

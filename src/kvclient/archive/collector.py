@@ -93,6 +93,10 @@ class Collector:
                 f"{self.next_revision - 1}: {REMEDY}"
             )
         self._pass_looks(self.next_revision)
+        former = self._looks[-1] if self._looks else self._before
+        if former and (slept_s := look.offset_s - former.offset_s) > SILENT_S:
+            # The answer may be from before the machine slept.
+            look = look._replace(asked_s=look.asked_s - slept_s)
         self._looks.append(look)
 
     def demand_cluster(self, cluster_id: int) -> None:

@@ -485,11 +485,15 @@ def test_a_calendar_that_fell_behind_leaves_the_revision_in_the_error(tmp_path: 
         history.find_revision(DAY + 6)
 
 
-def test_what_was_made_while_the_archiver_slept_is_late(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_asking", [False, True])
+def test_what_was_made_while_the_archiver_slept_is_late(tmp_path: Path, is_asking: bool) -> None:
     """Only its calendar goes on meanwhile, and it has taken no change since its start."""
     keep(tmp_path, 2, 5)
     collector = Collector(6, 1, DAY + 5)
     collector.see(1, Look(5, 100, 100, DAY + 10))
+    if is_asking:  # it reads an answer from before when it wakes
+        collector.see(1, Look(5, 100.4, 100.4, DAY + 3600))
+        assert collector.find_whole_second() <= DAY + 11
     collector.see(1, Look(7, 100.5, 100.5, DAY + 3600))
     for revision in (6, 7):
         row = encode_key_value(b"k", 2, revision, revision - 1, b"", 0)
