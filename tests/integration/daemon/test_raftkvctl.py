@@ -318,7 +318,9 @@ def test_a_snapshot_goes_into_a_pipe(cluster: Cluster, tmp_path: Path) -> None:
         ["sh", "-c", command], env=environment(cluster.endpoints[0]), cwd=tmp_path,
         capture_output=True, check=True,
     )  # fmt: skip
-    assert (done.stdout, done.stderr) == (b"", b"")
+    progress = (b" received", b"The member is writing the snapshot")  # on a slow machine
+    said = [line for line in done.stderr.splitlines() if not line.endswith(progress)]
+    assert (done.stdout, said) == (b"", [])
     assert [path.name for path in tmp_path.iterdir()] == ["piped"]
     status = subprocess.run(
         [sys.executable, "-m", "raftkvctl", "snapshot", "status", str(file), "-w", "json"],
