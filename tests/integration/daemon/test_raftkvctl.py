@@ -312,6 +312,8 @@ def test_the_hash_of_a_snapshot_is_that_of_its_member(cluster: Cluster, tmp_path
 
 
 def test_a_snapshot_goes_into_a_pipe(cluster: Cluster, tmp_path: Path) -> None:
+    with cluster.client() as client:
+        client.put("piped", "1")
     file = tmp_path / "piped"
     command = f"{sys.executable} -m raftkvctl snapshot save - | cat > {file}"
     done = subprocess.run(
