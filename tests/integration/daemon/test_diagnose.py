@@ -477,7 +477,10 @@ CASES: dict[str, tuple[Callable, str]] = {
 
 
 class PreparedCluster(RelayedCluster):
-    """Its members' clocks can be set, where there is a library for that."""
+    """Its members' clocks can be set, where there is a library for that.
+
+    Under that library two threads that share the interpreter keep a core busy.
+    """
 
     def make_members(self, names: list[str]) -> None:
         super().make_members(names)
@@ -491,8 +494,10 @@ def cluster_for(name: str, directory: Path) -> Cluster:
     if name == "handshakes":
         certificate = Authority(directory, "ca").issue("server")
         return Cluster("raftkv", directory, 3, certificate=certificate)
+    if name == "clock":
+        return PreparedCluster("raftkv", directory)
     quota = (f"--quota-backend-bytes={QUOTA_BYTES}",) if name == "full quota" else ()
-    return PreparedCluster("raftkv", directory, flags=quota)
+    return RelayedCluster("raftkv", directory, flags=quota)
 
 
 def samples_count(url: str) -> int:
