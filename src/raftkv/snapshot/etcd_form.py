@@ -39,6 +39,7 @@ from etcdwire.data_classes import changeable
 from etcdwire.hot import encode_field, encode_key_value, encode_tombstone
 from etcdwire.protobuf import DecodeError, Message, decode, encode, of
 from raftkv.auth.state import AuthState
+from raftkv.bbolt.reader import Database
 from raftkv.lease.lessor import TTL_MAX_S, Lessor
 from raftkv.store.mvcc import REVISION_END, SUB_BITS, main_revision
 from raftkv.values import Membership
@@ -198,6 +199,36 @@ def import_leases(values: Iterable[bytes]) -> Lessor:
         if row.RemainingTTL > 0:
             lessor.checkpoint(row.ID, row.RemainingTTL)
     return lessor
+
+
+def read_auth(database: Database) -> AuthState:
+    """Users and roles of a snapshot.
+
+    Raises:
+        ForeignRowError: a row that is no user or no role.
+    """
+    return import_auth(
+        dict(database.rows(AUTH)),
+        (row for _, row in database.rows(AUTH_USERS)),
+        (row for _, row in read_roles(database)),
+    )
+
+
+def read_roles(database: Database) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of ``authRoles``; those of an etcd lose their permissions without a first key.
+
+    Such a permission grants nothing in etcd. Here it grants its range, as former versions took it so.
+
+    Raises:
+        ForeignRowError: a row that is no role.
+    """
+    for name, row in database.rows(AUTH_ROLES):
+        try:
+            role = decode(m.Role, row)
+        except DecodeError as error:
+            raise ForeignRowError(f"a user or role cannot be read: {error}") from None
+        kept = [one for one in role.keyPermission if one.key or not database.has_commits]
+        yield name, row if kept == role.keyPermission else encode(m.Role(role.name, kept))
 
 
 def import_auth(

@@ -184,12 +184,7 @@ def _read_meta(database: Database, found: Restored) -> None:
 
 
 def _auth_rows(database: Database) -> Iterator[RowWrite]:
-    state = form.import_auth(
-        dict(database.rows(form.AUTH)),
-        (row for _, row in database.rows(form.AUTH_USERS)),
-        (row for _, row in database.rows(form.AUTH_ROLES)),
-    )
-    for key, row in state.rows():
+    for key, row in form.read_auth(database).rows():
         yield Table.AUTH, key, row
 
 

@@ -59,15 +59,15 @@ def _has_other_rights(client: Client, auth: AuthState) -> bool:
     users = {name: sorted(client.user_get(name)) for name in client.user_list()}
     if users != {name: sorted(user.roles) for name, user in auth.users.items()}:
         return True
-    roles = {
-        name: {(p.key, p.range_end, _KINDS[p.kind]) for p in client.role_get(name)}
+    roles = {  # a permission without a first key is not copied from an etcd
+        name: {(p.key, p.range_end, _KINDS[p.kind]) for p in client.role_get(name) if p.key}
         for name in client.role_list()
     }
     ours = {
         name: {
             (p.key, p.range_end, p.permType)
             for p in role.keyPermission
-            if p.permType in _KINDS.values()
+            if p.key and p.permType in _KINDS.values()
         }
         for name, role in auth.roles.items()
     }
@@ -95,9 +95,5 @@ def _asks_for_users(client: Client) -> bool:
 def read_users(snapshot: Path) -> list[m.KeyValue]:
     """The rows of a snapshot that users and roles are made of, as our backend holds them."""
     with Database(snapshot, database_bytes(snapshot)) as database:
-        state = form.import_auth(
-            dict(database.rows(form.AUTH)),
-            (row for _, row in database.rows(form.AUTH_USERS)),
-            (row for _, row in database.rows(form.AUTH_ROLES)),
-        )
+        state = form.read_auth(database)
     return [m.KeyValue(key, value=row) for key, row in state.rows()]
