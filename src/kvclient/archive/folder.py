@@ -66,7 +66,7 @@ def write_segment(folder: Path, name: str, data: bytes) -> None:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        partial.replace(folder / name)
+            partial.replace(folder / name)  # while it is locked: see ``drop_partial``
     except BaseException:
         partial.unlink(missing_ok=True)  # a full disk has other users
         raise
@@ -232,9 +232,14 @@ class History:
         return f"{reason}; the last that can be reached from revision {self.revision} is {shown}"
 
     @property
+    def archived_revision(self) -> int:
+        """The last one in the folder, whether it can be reached or not."""
+        return find_end([*self._headers, *self._problems])
+
+    @property
     def _has_gap(self) -> bool:
         """Whether there are changes behind the last one that can be reached."""
-        return self.last_revision < find_end([*self._headers, *self._problems])
+        return self.last_revision < self.archived_revision
 
     def demand_end(self) -> None:
         """Refuse a history that a missing or damaged segment cuts short.

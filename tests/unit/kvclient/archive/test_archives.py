@@ -387,19 +387,20 @@ def test_a_folder_is_private_and_has_whole_files_only(tmp_path: Path) -> None:
         History(tmp_path / "empty", 1)
 
 
+@pytest.mark.parametrize(("owner", "step"), [(os, "fsync"), (Path, "replace")])
 def test_an_archiver_that_begins_leaves_what_another_one_writes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: object, step: str
 ) -> None:
     """Both may write the same revisions, and so the same name, at the same time."""
-    fsync, depth = os.fsync, count()
+    go_on, depth = getattr(owner, step), count()
 
-    def begin_another(descriptor: int) -> None:
+    def begin_another(*arguments: object) -> None:
         if next(depth) == 0:
             drop_partial(tmp_path)
             keep(tmp_path, 2, 6)
-        fsync(descriptor)
+        go_on(*arguments)
 
-    monkeypatch.setattr(os, "fsync", begin_another)
+    monkeypatch.setattr(owner, step, begin_another)
     path = keep(tmp_path, 2, 6)
     assert list(tmp_path.iterdir()) == [path]
     assert [revision_of(row) for row in History(tmp_path, 1).rows(6)] == [2, 3, 4, 5, 6]
