@@ -233,6 +233,7 @@ def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
     )
     if continuation:
         continuation.warn_if_unchecked(arguments.file)
+        continuation.warn_if_ended_before(arguments.file)
         print(f"Restored up to revision {continuation.revision}")
     return 0
 
@@ -245,5 +246,6 @@ def _snapshot_replay(options: Options, arguments: argparse.Namespace) -> int:
     assert continuation is not None, "--changes is required"
     restore.replay(arguments.file, arguments.target, continuation)
     continuation.warn_if_unchecked(arguments.file)
+    continuation.warn_if_ended_before(arguments.file)
     print(f"Snapshot of revision {continuation.revision} saved at {arguments.target}")
     return 0

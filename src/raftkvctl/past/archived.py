@@ -76,6 +76,17 @@ class Continuation:
                 file=sys.stderr,
             )
 
+    def warn_if_ended_before(self, snapshot: Path) -> None:
+        """Say so if the end was wanted, and the folder does not even reach the snapshot."""
+        history = self.history
+        if history and not self.to_revision and history.archived_revision < history.revision:
+            print(
+                f"Warning: {self.folder} ends at revision {history.archived_revision}, before "
+                f"{snapshot} (revision {history.revision}), so no change was taken from it: is it "
+                "the folder of this cluster, and did `archive` run until the end?",
+                file=sys.stderr,
+            )
+
 
 def read_flags(arguments: argparse.Namespace, *, is_live: bool = False) -> Continuation | None:
     """The changes that are wanted; nothing without a folder.
