@@ -212,16 +212,20 @@ class LongCall:
     Else a client that asks again after each time limit would leave ever more work behind.
     """
 
-    __slots__ = ("_call", "is_open")
+    __slots__ = ("_call", "is_open", "on_gone")
 
     def __init__(self, call: Call) -> None:
         self._call = call
         self.is_open = True
+        self.on_gone: Callable[[], None] | None = None
+        """The call may set it, to hear that it will get no answer."""
         call.on_close(self)
 
     def __call__(self) -> None:
         """The caller has given up."""
         self.is_open = False
+        if self.on_gone is not None:
+            self.on_gone()
 
     def end(self) -> Call:
         """The steps are over; returns the call, to be answered."""

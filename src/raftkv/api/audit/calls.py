@@ -21,7 +21,7 @@ from raftkv.api.audit.lines import (
     count_rows,
     has_writes,
 )
-from raftkv.api.calls import BodyWriter, Call
+from raftkv.api.calls import BodyWriter, Call, LongCall
 from raftkv.api.host import Host
 from raftkv.api.pages.http import Headers, HttpReply, HttpRequest
 from raftkv.api.v2 import access as v2_access
@@ -47,8 +47,6 @@ _READS: Final = frozenset(
     )
     for name in names
 )
-_WAITING: Final = frozenset({b"/v3lockpb.Lock/Lock", b"/v3electionpb.Election/Campaign"})
-"""They have written a key before they wait, and get no answer once the caller is gone."""
 _V2_READS: Final = (b"GET ", b"HEAD ")
 _UNLOGGED: Final = frozenset(
     {b"/grpc.health.v1.Health/Check", b"/grpc.health.v1.Health/Watch",
@@ -132,15 +130,20 @@ class _AuditedCall(AuditedRequest):
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """See ``Call``."""
-        if callback is not None and self.path in _WAITING:
+        if isinstance(callback, LongCall):  # not wrapped: the gateway tells it by its type
+            if self.path in _READS or self.path == _TXN:  # a change of users is answered anyway
+                callback.on_gone = self._give_up
+        elif callback is not None:
             callback = partial(self._give_up, callback)
         self.call.on_close(callback)
 
-    def _give_up(self, callback: Callable[[], None]) -> None:
+    def _give_up(self, then: Callable[[], None] | None = None) -> None:
+        """Log a call that gets no answer, as its caller is gone."""
         if not self.error:
             self.error = "the caller gave up"
             self.end()
-        callback()
+        if then is not None:
+            then()
 
     def begin(self, length: int) -> BodyWriter | None:
         """See ``Call``."""

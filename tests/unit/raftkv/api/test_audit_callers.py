@@ -7,15 +7,16 @@ from asyncio import BaseTransport
 import pytest
 
 from etcdwire import messages as m
+from etcdwire.messages_auth import AuthenticateRequest
 from etcdwire.protobuf import encode
-from raftkv.api import gateway
-from raftkv.api.audit.calls import audit_messages
+from raftkv.api import gateway, limits
+from raftkv.api.audit.calls import audit, audit_messages
 from raftkv.api.audit.lines import NO_SENDER
 from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.services import RANGE_STREAM_PATH, UNARY_BY_GATEWAY
 from raftkv.server.sockets.connection import address_of
-from tests.kit.one_member import Laggard, OneMember
+from tests.kit.one_member import METHODS, Answer, Laggard, OneMember
 from tests.unit.raftkv.api.test_audit_lines import Reply, Sink
 from tests.unit.raftkv.api.test_auth import secured
 
@@ -85,3 +86,42 @@ def test_a_watch_of_version_2_is_a_read(*, reads: bool) -> None:
 )
 def test_a_port_stands_apart_from_its_address(peer: tuple, text: str) -> None:
     assert address_of(BaseTransport({"peername": peer})) == text
+
+
+LONG_CALLS = {
+    "Range": m.RangeRequest(b"k", b"l"),
+    "Txn": m.TxnRequest(success=[m.RequestOp(request_range=m.RangeRequest(b"k", b"l"))]),
+    "HashKV": m.HashKVRequest(),
+}
+
+
+@pytest.mark.parametrize("name", LONG_CALLS)
+@pytest.mark.parametrize("steps", range(3))
+def test_a_long_read_has_one_line_whenever_its_caller_leaves(name: str, steps: int) -> None:
+    member, answer = OneMember(), Answer()
+    for number in range(limits.LARGE_KEYS + 1):
+        member.call("Put", m.PutRequest(b"k%d" % number))
+    member.audit = sink = Sink(reads=True)
+    method, data = METHODS[name], encode(LONG_CALLS[name])
+    method.handler(member, audit(member, answer, method.path, data, NO_SENDER), data)
+    for _ in range(steps):
+        member.run_later()
+    assert steps or answer.closed
+    result = "the caller gave up" if answer.closed else "ok"
+    if answer.closed:
+        answer.closed()
+    member.deliver()
+    assert [(line["method"], line["result"]) for line in sink.lines()] == [(name, result)]
+
+
+def test_a_login_has_a_line_if_its_caller_leaves() -> None:
+    member, answer = secured(), Answer()
+    member.audit = sink = Sink()
+    member.holds_aside = True
+    method, data = METHODS["Authenticate"], encode(AuthenticateRequest("root", "a guess"))
+    method.handler(member, audit(member, answer, method.path, data, NO_SENDER), data)
+    answer.closed()
+    member.run_held_aside()
+    assert [(one["name"], one["result"]) for one in sink.lines()] == [
+        ("root", "the caller gave up")
+    ]
