@@ -202,6 +202,20 @@ def test_a_history(seed: int, tmp_path: Path) -> None:
     draw(seed, tmp_path).check()
 
 
+@pytest.mark.parametrize("seed", range(SEEDS // 3))
+def test_no_absences_bring_an_alarm_back(seed: int, tmp_path: Path) -> None:
+    rng = random.Random(seed)
+    began_s, kind = rng.uniform(15, 40), rng.choice(("quota", "corrupt"))
+    faults = [alarm := Fault(kind, 1, began_s, began_s + rng.choice((8, 30)))]
+    for member in (1, 2, 3):
+        for kind in rng.sample(("down", "cut", "frozen"), rng.choice((0, 1, 1, 2))):
+            began_s = rng.uniform(20, 90)
+            faults.append(Fault(kind, member, began_s, began_s + rng.choice((8, 40, 60))))
+    case = Case(History(rng, 3, faults, tmp_path), 170)
+    for problem in (one for one in case.problems if one.cause.is_shared):
+        assert alarm.touches(*case.find_span(problem), SAMPLE_S), problem
+
+
 def test_a_clock_that_goes_back_in_an_absence_hides_no_restart(tmp_path: Path) -> None:
     faults = [Fault("down", 1, 57, 97), Fault("clock", 1, 89, 999, -3600)]
     case = Case(History(random.Random(0), 1, faults, tmp_path), 160)
@@ -243,6 +257,10 @@ STORIES: dict[str, list[tuple]] = {
     "a suspension after late answers": [("throttled", 2, 51, 63, 0.002), ("asleep", 1, 57, 97)],
     "an alarm that ends while one is cut off": [("quota", 1, 30, 45), ("cut", 2, 40, 999)],
     "an alarm that ends while the leader is cut off": [("corrupt", 1, 30, 45), ("cut", 1, 40, 100)],
+    "an ended alarm, and later no quorum": [("quota", 1, 20, 35), ("cut", 2, 30, 999), ("down", 3, 70, 100)],
+    "who missed an alarm's end starts alone": [("quota", 1, 20, 35), ("down", 2, 30, 75), ("down", 1, 70, 100), ("down", 3, 70, 100)],
+    "who missed an alarm's end starts first": [("quota", 1, 20, 35), ("down", 2, 30, 99), ("down", 1, 70, 100), ("down", 3, 70, 100)],
+    "an alarm that outlasts the quorum": [("cut", 2, 20, 999), ("quota", 1, 59, 999), ("down", 3, 60, 999)],
     "a standby that takes over": [("taken over", 1, 30, 999)],
     "damage, and later a standby": [("corrupt", 1, 30, 45), ("taken over", 1, 80, 999)],
 }  # fmt: skip

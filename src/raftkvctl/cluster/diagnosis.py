@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import field, replace
 from itertools import chain
 from operator import attrgetter
 from typing import Final
@@ -185,15 +185,26 @@ def correct_alarms(members: Sequence[MemberHistory]) -> None:
 
     One that was away or is cut off does not know that an alarm has ended.
     """
-    for member in members:
+    led = [[one for one in member.samples if one.leader_id and one.version] for member in members]
+    for member, own in zip(members, led, strict=True):
         for one in member.samples:
             if not (one.is_database_full or one.is_corrupt or one.is_stopped):
                 continue
             told = [_list_witnesses(other, one) for other in (member, *members)]
+            if not any(term for (term, _), _ in told):  # without a leader no alarm begins or ends
+                led_ms = max(_find_last_ms(samples, one) for samples in led)
+                if led_ms > _find_last_ms(own, one) + GAP_MS:
+                    told += [_list_witnesses(it, replace(one, ended_ms=led_ms)) for it in members]
             best = max(told, key=lambda pair: pair[0])[1]  # among equals its own
             one.is_database_full &= any(other.is_database_full for other in best)
             one.is_corrupt &= any(other.is_corrupt for other in best)
             one.is_stopped &= any(other.is_stopped for other in best)
+
+
+def _find_last_ms(samples: Sequence[MemberSample], until: MemberSample) -> int:
+    """When the last of some samples ended that are not later than one; or 0."""
+    at = bisect_right(samples, until.ended_ms, key=_ENDED)
+    return samples[at - 1].ended_ms if at else 0
 
 
 def _list_witnesses(
@@ -210,7 +221,8 @@ def _list_witnesses(
     ranks = [
         (one.term, one.leader_id == member.member_id)
         for one in near
-        if one.leader_id and one.ended_ms <= sample.ended_ms  # a later one has a later term
+        # A later one with a later term may be of a member that was paused.
+        if one.leader_id and (one.ended_ms <= sample.ended_ms or one.term == sample.term)
     ]
     return max(ranks, default=(0, False)), near
 

@@ -206,7 +206,7 @@ class Member:
     def _learn_leader(self) -> None:
         history = self.history
         leader_id = history.leader_id if history.is_present(self.member_id) else 0
-        if "cut" not in self.faults or not history.leader_id:
+        if "cut" not in self.faults and history.leader_id:
             self.machine.alarms = Alarms(history.alarms.active)
         if (leader_id, history.term) != (self.leader_id, self.term):
             self.leader_id, self.term = leader_id, history.term
@@ -266,7 +266,11 @@ class History:
         active = [one for one in self.faults if one.began_s <= self.now_s < one.ended_s]
         for kind, alarm in ALARMS.items():
             is_on = any(one.kind == kind for one in active)
-            (self.alarms.activate if is_on else self.alarms.deactivate)(*alarm)
+            if is_on != (alarm in self.alarms.active):
+                # A planted fault keeps its times, although no alarm changes without a leader.
+                told = () if self.leader_id else self.members.values()
+                for alarms in (self.alarms, *(one.machine.alarms for one in told)):
+                    (alarms.activate if is_on else alarms.deactivate)(*alarm)
         for member_id, member in list(self.members.items()):
             member.faults = {one.kind: one.size_s for one in active if one.member == member_id}
             if "removed" in member.faults:
