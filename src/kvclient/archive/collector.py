@@ -199,7 +199,12 @@ class Collector:
         """When the segment is to be finished, by ``now_s``; nothing while it is empty."""
         if self._builder is None:
             return None
-        return 0.0 if self._builder.size_bytes >= SEGMENT_BYTES else self._due_s
+        return 0.0 if self.is_full else self._due_s
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the segment has reached ``SEGMENT_BYTES``."""
+        return self._builder is not None and self._builder.size_bytes >= SEGMENT_BYTES
 
     def list_new_leases(self) -> list[int]:
         """Those that were named since they were asked for: ``learn`` wants to know their time to live.

@@ -397,19 +397,29 @@ class Following:
             watch.close()
 
     def _take(self, answers: Backlog) -> None:
-        collector = self._collector
         if self._measure_wait() <= 0:
+            self._take_waiting(answers)
             self._finish()
             return
         try:
             answer = answers.get(timeout=max(self._measure_wait(), 0))
         except queue.Empty:
             return
+        self._add(answer)
+
+    def _take_waiting(self, answers: Backlog) -> None:
+        """Fill a segment that is due: each answer that waits may be overdue, and would get its own."""
+        for _ in range(ANSWERS_MAX):
+            if answers.empty() or self._collector.is_full:
+                return
+            self._add(answers.get_nowait())
+
+    def _add(self, answer: Answer) -> None:
         if isinstance(answer, Exception):
             raise answer
         self._end_outage()
         (rows, leases), came_s, second = answer
-        collector.take(rows, leases, came_s, second)
+        self._collector.take(rows, leases, came_s, second)
         if self._tally is not None:
             self._tally.add(rows)
         self._note_kept()

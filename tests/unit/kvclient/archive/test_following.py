@@ -64,6 +64,25 @@ def put(key: bytes, revision: int) -> m.Event:
     return m.Event(kv=m.KeyValue(key, revision, revision, 1))
 
 
+@pytest.mark.parametrize(("value_bytes", "sizes"), [(1, [9]), (300_000, [4, 4, 1])])
+def test_overdue_answers_share_a_segment_until_it_is_full(
+    value_bytes: int, sizes: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a segment for each, those behind them get overdue too: a slow disk never caught up."""
+    monkeypatch.setattr("kvclient.archive.collector.SEGMENT_BYTES", 1_000_000)
+    monkeypatch.setattr("etcdwire.limits.BLOCK_BYTES", 1000)
+    answers, kept = Backlog(), []
+    for revision in range(2, 11):
+        event = m.Event(kv=m.KeyValue(b"k", 2, revision, revision - 1, bytes(value_bytes)))
+        answers.put_nowait(((list(rows_of([event])), set()), time.monotonic() - 60, 0))
+    client: Any = None
+    collector = Collector(2)
+    archiver = Following(client, collector, lambda _, data: kept.append(data), pytest.fail)
+    while not answers.empty() or collector.wait_s is not None:
+        archiver._take(answers)
+    assert [len(list(decode_segment(data).rows())) for data in kept] == sizes
+
+
 def take_in_fragments(cursor: RowCursor, events: list[m.Event], cuts: tuple[int, ...]) -> None:
     for first, end in pairwise((0, *cuts, len(events))):
         cursor.take(encode(m.WatchResponse(fragment=end < len(events), events=events[first:end])))
