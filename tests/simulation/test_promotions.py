@@ -26,7 +26,7 @@ from typing import Any, TypeVar, cast
 import pytest
 
 from etcdwire import messages as m
-from etcdwire.changes.rows import key_of
+from etcdwire.changes.rows import key_of, origin_of
 from etcdwire.errors import ApiError, Code
 from etcdwire.messages_auth import AuthRoleAddRequest, HeaderOnly
 from etcdwire.own_services.standby import SERVICE, StandbyStatusResponse, is_stop_mark
@@ -451,6 +451,16 @@ class Standby:
             self.start()  # if it was replaced before, its successor dies as well
 
 
+def count_versions(cluster: Cluster) -> dict[bytes, int]:
+    """Of each key, by its rows, as a member of an earlier release does: a missing deletion shows."""
+    versions: dict[bytes, int] = {}
+    for row_id, row in cluster.machine.kv.rows_from(0):
+        former = versions.pop(key_of(row), None)
+        if not row_id & 1:
+            versions[key_of(row)] = origin_of(row)[1] if former is None else former + 1
+    return versions
+
+
 class World:
     def __init__(self, seed: int) -> None:
         self.chance = random.Random(seed)
@@ -712,6 +722,7 @@ class World:
         for row in found.kvs:  # comparisons and the next put go by the index
             numbers = (row.mod_revision, row.create_revision, row.version)
             assert writable[0].machine.kv.numbers(row.key) == numbers
+        assert count_versions(writable[0]) == {row.key: row.version for row in found.kvs}
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
         assert writable[0].machine.auth.roles.keys() - {TEMPORARY_ROLE} == self.roles
@@ -944,6 +955,7 @@ def test_no_later_change_hides_that_the_primary_was_replaced(
     standby.promote()
     if standby.phase == Phase.PRIMARY:
         assert standby.cluster.machine.kv.numbers(b"k") == new.machine.kv.numbers(b"k")
+        assert count_versions(standby.cluster) == count_versions(new)
     else:
         assert standby.progress.differences
         assert ours != theirs[:2]

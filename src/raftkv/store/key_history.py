@@ -2,8 +2,9 @@
 
     [create_revision, version, row id, row id, ...]        row ids ascending, newest last
 
-``create_revision`` and ``version`` describe the newest generation; older generations are distinguished
-by their deletion bit.
+``create_revision`` and ``version`` are those of the newest row, and count unless that is a deletion. They
+do not follow from the older rows: ``etcdctl migrate`` writes over some of them, and adds first versions
+to keys that exist. A member that counted would differ from one that started after a compaction.
 """
 
 from __future__ import annotations
@@ -11,19 +12,6 @@ from __future__ import annotations
 from bisect import bisect_right
 
 from etcdwire.changes.rows import REVISION_SHIFT, origin_of
-
-
-def add_change(history: list[int], row_id: int) -> None:
-    """Add a change to a key's history, keeping generation data of its newest generation."""
-    if row_id & 1:
-        history.append(row_id)
-        return
-    if history[-1] & 1:
-        history[0] = row_id >> REVISION_SHIFT
-        history[1] = 1
-    else:
-        history[1] += 1
-    history.append(row_id)
 
 
 def visible_at(history: list[int], revision: int) -> int:

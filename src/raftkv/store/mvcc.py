@@ -28,7 +28,7 @@ from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from raftkv.store import limits
 from raftkv.store.interfaces import Attachments, NoLeases, ReadView
-from raftkv.store.key_history import add_change, read_origin, visible_at
+from raftkv.store.key_history import read_origin, visible_at
 from raftkv.store.key_order import KeyOrder
 
 SUB_BITS: Final = 20
@@ -137,8 +137,12 @@ class KeyValueStore:
                     created, version = read_origin(row, len(key), main)
                     index[key] = [created, version, row_id]  # unpacking would leave spare room
             else:
-                add_change(history, row_id)
+                history.append(row_id)
             last = main
+        for key, history in index.items():
+            newest = history[-1]
+            if newest != history[2] and not newest & 1:
+                history[0], history[1] = read_origin(store.row(newest), len(key), newest >> _SHIFT)
         store._gone_count = sum(history[-1] & 1 for history in index.values())
         store.revision = max(revision, last, 1)
         store._order = KeyOrder(sorted(index))
@@ -250,17 +254,18 @@ class KeyValueStore:
     def _note_row(self, key: bytes, row_id: int, row: bytes) -> int:
         """Add a row of another store to the index; the live row before it."""
         is_gone = row_id & 1
+        main = row_id >> _SHIFT
+        origin = (main, 0) if is_gone else read_origin(row, len(key), main)
         history = self._index.get(key)
         if history is None:
-            main = row_id >> _SHIFT
-            origin = (main, 0) if is_gone else read_origin(row, len(key), main)
             self._index[key] = [*origin, row_id]
             self._order.add(key)
             self._gone_count += is_gone
             return 0
         previous = history[-1]
         self._gone_count += is_gone - (previous & 1)
-        add_change(history, row_id)
+        history[0], history[1] = origin
+        history.append(row_id)
         return 0 if previous & 1 else previous
 
     def delete_range(self, key: bytes, range_end: bytes) -> list[Change]:

@@ -154,3 +154,26 @@ def test_keys_that_were_migrated_from_v2_are_no_other_history(
             wait_for(lambda: not standby_command(standby, "promote"), 20, "it takes over")
             assert copies_of(standby) == 1
             assert client.get("/k") == b"2"
+
+
+def test_a_key_whose_history_a_migration_overwrote_has_the_version_of_its_last_row(
+    engine: str, tmp_path: Path
+) -> None:
+    with Cluster(engine, tmp_path) as primary, primary.client() as source:
+        member = primary.members[0]
+        url = f"{member.client_url}/v2/keys/k"
+        urllib.request.urlopen(urllib.request.Request(url, b"value=1", method="PUT")).close()
+        for _ in range(10):
+            source.put("a", "1")
+        member.stop()
+        migration = ["etcdctl", "migrate", "--data-dir", str(tmp_path / member.name)]
+        subprocess.run(migration, check=True, capture_output=True)
+        primary.start_members()
+        with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
+            wait_equal(client, source)
+            is_tenth = m.TxnRequest([m.Compare(key=b"a", version=10)])
+            assert source.txn(is_tenth).succeeded
+            assert client.txn(is_tenth).succeeded
+            standby.members[0].stop()
+            standby.start_members()
+            assert client.txn(is_tenth).succeeded

@@ -90,8 +90,8 @@ def find_misfits(
 ) -> Iterator[_Misfit]:
     """Changes, between two revisions, that do not follow on what the standby had of their keys.
 
-    Then a deletion is missing, or the change is of another history. The index counts on from the former
-    version, which neither a hash nor the present keys show.
+    Then a deletion is missing, or the change is of another history, which the present keys do not show. And
+    the index of a member of an earlier release counts on from the former version.
 
     Raises:
         NotAppliedError: it has those revisions no more, or ``is_over`` said so.

@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from etcdwire.changes.rows import key_of
+from etcdwire.changes.rows import REVISION_SHIFT, key_of
+from etcdwire.hot import encode_key_value
 from raftkv.store import limits
 from raftkv.store.large import LargeStore
 from raftkv.store.mvcc import ROW_END, KeyValueStore, bounds_of, main_revision
@@ -51,6 +52,7 @@ class Pair:
         before = DictRows()
         before.rows.update(self.usual.rows_from(0))
         other = KeyValueStore.load(before, self.usual.revision, 0)
+        assert other.origins(b"", b"\0") == self.large.origins(b"", b"\0")
         for _ in range(3):
             other.begin()
             other.put(self.chance.choice(KEYS), b"repeated", 0)
@@ -58,6 +60,15 @@ class Pair:
         rows = [(change.row_id, change.row) for change in other.changes]
         for store in self.stores:
             store.repeat(rows)
+
+    def migrate(self) -> None:
+        """Take over a row that does not follow on its key's last one, as ``etcdctl migrate`` leaves them."""
+        chance, main = self.chance, self.usual.revision + 1
+        created = chance.randint(1, main)
+        version = 1 if created == main else chance.randint(1, 5)
+        row = encode_key_value(chance.choice(KEYS), created, main, version, b"migrated", 0)
+        for store in self.stores:
+            store.repeat([(main << REVISION_SHIFT, row)])
 
     def flush(self, number: int | None = None) -> None:
         number = self.chance.randrange(2) if number is None else number
@@ -163,6 +174,7 @@ def test_answers_are_those_of_an_index_in_memory(
     pair = Pair(chance)
     steps = [pair.put] * 5 + [pair.delete, pair.flush, pair.compact, pair.repeat, pair.reopen]
     steps += [pair.commit_early, pair.release]
+    steps += [pair.migrate] * (seed % 2)
     steps += [pair.forget] * 4
     for _ in range(150):
         chance.choice(steps)()

@@ -14,7 +14,7 @@ from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
 from etcdwire.protobuf import decode
 from raftkv.store import limits
 from raftkv.store.key_order import KeyOrder
-from raftkv.store.mvcc import KeyValueStore, main_revision
+from raftkv.store.mvcc import ROW_END, KeyValueStore, main_revision
 from raftkv.store.ranges import answer_range
 from tests.kit.rows import DictRows
 
@@ -231,7 +231,10 @@ def test_a_store_is_loaded_as_it_was() -> None:
         store.commit()
     view.rows.update({change.row_id: change.row for change in store.changes})
     loaded = KeyValueStore.load(view, store.revision, 0)
-    assert loaded._index == store._index
+    assert list(loaded.versions_from(b"", ROW_END, None)) == list(
+        store.versions_from(b"", ROW_END, None)
+    )
+    assert loaded.origins(b"", b"\0") == store.origins(b"", b"\0")
     assert loaded.revision == store.revision
     for key in keys:  # what is written next goes on from the right version
         for one in (store, loaded):
