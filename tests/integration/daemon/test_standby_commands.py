@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -157,3 +158,31 @@ def test_an_etcd_is_no_standby(tmp_path: Path, capsys: pytest.CaptureFixture[str
         for command in ("status", "promote", "retire"):
             assert standby_command(cluster, command) == 1
             assert "name the standby in --endpoints" in capsys.readouterr().err
+
+
+def test_two_clusters_that_follow_each_other_name_the_way_out(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as first,
+        standby_of(first, tmp_path / "second") as second,
+        first.client() as here,
+        second.client() as there,
+    ):
+        here.put("a", "1")
+        wait_equal(there, here)
+        (member,) = first.members
+        member.stop()
+        shutil.rmtree(tmp_path / member.name)
+        member.arguments += ["--follow", second.endpoints[0]]
+        first.start_members()
+        wait_equal(here, there)
+
+        def is_told() -> bool:
+            assert standby_command(first, "promote") == 1
+            return "neither takes writes" in capsys.readouterr().err
+
+        wait_for(is_told, 30, "it says so")
+        assert standby_command(first, "promote", "--force") == 0
+        here.put("a", "2")
+        wait_equal(there, here)

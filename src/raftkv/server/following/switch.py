@@ -61,6 +61,10 @@ CHAINED: Final = (
     "the cluster that this one follows is itself a standby, of {}: promote that one first, or follow "
     "its primary"
 )
+MUTUAL: Final = (
+    "the cluster that this one follows is a standby of this one, so neither takes writes: take over with "
+    "`standby promote --force` at the one that has more revisions, or at either if they have as many"
+)
 FULL: Final = (
     "this standby would take no writes, as its own quota or disk is full (NOSPACE): raise its "
     "--quota-backend-bytes, or delete and compact at the primary, and defragment here"
@@ -246,7 +250,8 @@ class Switch(threading.Thread):
         if status is None:
             self._demand_primary()
         elif status.phase in ("copying", "following"):
-            raise NotAppliedError(CHAINED.format(status.other))
+            is_mutual = is_successor(list_client_urls(self._host), status.other)
+            raise NotAppliedError(MUTUAL if is_mutual else CHAINED.format(status.other))
         self._demand_same_history()
         self._draw_level()
         self._await_comparison()  # the calls above outlast a break
