@@ -81,3 +81,8 @@ class EndpointError(Unavailable, ValueError):
 
 RETRYABLE_CODES = frozenset({Code.UNAVAILABLE})
 """Answers after which another endpoint may do better."""
+
+
+def is_compacted(error: KvClientError) -> bool:
+    """Whether a request failed because its revision is compacted."""
+    return isinstance(error, RequestError) and "compacted" in error.message

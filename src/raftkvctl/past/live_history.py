@@ -12,9 +12,10 @@ from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS, Code
+from etcdwire.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPS
 from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
+from kvclient.errors import is_compacted
 from kvclient.following import where_now
 from kvclient.watches import CompactedError, Cursor, Watch, defers_progress, orders_progress
 
@@ -179,15 +180,6 @@ def find_compacted(client: Client, key: bytes, last: int) -> int:
 def is_too_large(error: RequestError) -> bool:
     """Whether a server refused a transaction for its bytes, or for its number of operations."""
     return any(text in error.message for text in _TOO_LARGE)
-
-
-def is_compacted(error: KvClientError) -> bool:
-    """Whether a request failed because its revision is compacted."""
-    return (
-        isinstance(error, RequestError)
-        and error.code == Code.OUT_OF_RANGE
-        and "compacted" in error.message
-    )
 
 
 @contextlib.contextmanager

@@ -15,6 +15,7 @@ from etcdwire import messages as m
 from etcdwire.data_classes import changeable
 from etcdwire.errors import Code
 from kvclient import Client, KvClientError, RequestError
+from kvclient.errors import is_compacted
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.keys import requests
@@ -25,7 +26,6 @@ from raftkvctl.past.difference import Change, build_txn, compare, find_overtaken
 from raftkvctl.past.live_history import (
     OVERTAKEN,
     find_compacted,
-    is_compacted,
     is_too_large,
     list_keys,
     read_header,

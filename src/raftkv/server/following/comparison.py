@@ -20,6 +20,7 @@ from etcdwire.errors import ApiError
 from etcdwire.protobuf import Message, decode
 from kvclient import KvClientError, RequestError
 from kvclient.archive.phases import read_status
+from kvclient.errors import is_compacted
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
 from raftkv.server.following.source import Source
 from raftkv.server.following.status import Progress
@@ -229,7 +230,7 @@ class Histories:
         try:
             before = self._ask(_RANGE, m.RangeRequest(key, revision=revision - 1), m.RangeResponse)
         except RequestError as error:
-            if "compacted" not in error.message:
+            if not is_compacted(error):
                 raise
             return False
         return before.kvs == ([decode(m.KeyValue, previous)] if previous else [])

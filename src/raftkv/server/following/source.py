@@ -29,6 +29,7 @@ from kvclient.archive.phases import read_status
 from kvclient.archive.proxies import draw_range_end
 from kvclient.client import receive_snapshot
 from kvclient.connections.connection import Connection
+from kvclient.errors import is_compacted
 from kvclient.following import where_now
 from kvclient.methods.lease_times import read_lease_times
 from kvclient.watches import NEEDS_LEADER, WATCH_PATH, Cursor, is_too_large
@@ -281,7 +282,7 @@ class Source:
         except RequestError as error:
             if is_too_large(error):
                 raise NewCopyNeeded("what comes next is too large for a watch") from None
-            if "compacted" not in error.message:
+            if not is_compacted(error):
                 raise
             raise NewCopyNeeded("the primary has compacted what comes next") from None
 
@@ -313,7 +314,7 @@ class Source:
         try:
             self.client.range(m.RangeRequest(b"\0", revision=revision, count_only=True))
         except RequestError as error:
-            if "compacted" not in error.message:
+            if not is_compacted(error):
                 raise
             return True
         return False
@@ -324,7 +325,7 @@ class Source:
         try:
             return self.client.range(request).count
         except RequestError as error:
-            if "compacted" not in error.message:
+            if not is_compacted(error):
                 raise
             return None
 
