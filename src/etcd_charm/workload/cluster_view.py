@@ -63,12 +63,12 @@ OWN_WORDS = (
     ("raftkvctl standby status shows", "juju status shows"),
     ("`etcdctl alarm disarm`", "the action alarm-disarm (without Juju: etcdctl alarm disarm)"),
     ("--quota-backend-bytes", "option quota"),
-    ("--follow", "the option follow"),
-    ("ClientTLS(ca_file=...)", "ca-certificate in the secret of the option follow"),
+    ("--follow-trusted-ca-file", "ca-certificate in the secret of the option follow"),
     (
-        "ClientTLS(cert_file=..., key_file=...)",
+        "--follow-cert-file and --follow-key-file",
         "certificate and private-key in the secret of the option follow",
     ),
+    ("--follow", "the option follow"),
 )
 """What the engine advises those who run it by hand, and the same for an operator of the charm."""
 

@@ -102,6 +102,12 @@ def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> i
             from raftkv.server.proxies.v2 import run_proxy  # noqa: PLC0415
 
             return run_proxy(config)
+        if config.follow.endpoints:
+            from kvclient import tls  # noqa: PLC0415 - other members need no client
+
+            tls.SETTINGS.update(
+                ca="--follow-trusted-ca-file", cert="--follow-cert-file and --follow-key-file"
+            )
         return _Daemon(config).run()
     except KeyboardInterrupt:
         return 130

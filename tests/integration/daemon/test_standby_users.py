@@ -318,3 +318,19 @@ def test_a_right_of_no_known_kind_keeps_no_promotion_up(
         with standby_of(primary, tmp_path / "standby") as standby:
             wait_for(lambda: promote(standby) == 0, 60, "it takes over")
         assert count_downloads(primary) == 1
+
+
+@pytest.mark.parametrize("missing", ["--follow-trusted-ca-file", "--follow-cert-file"])
+def test_a_standby_names_the_flag_that_tls_lacks(missing: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path, "all")
+    (tmp_path / "standby").mkdir()
+    trust = (f"--trusted-ca-file={authority.path}", "--client-cert-auth")
+    with Cluster("raftkv", tmp_path, flags=trust, certificate=authority.issue("m0")) as primary:
+        flags = [f"--follow={primary.members[0].secure_url}"]
+        if missing == "--follow-cert-file":
+            flags.append(f"--follow-trusted-ca-file={authority.path}")
+        with (
+            Cluster("raftkv", tmp_path / "standby", flags=tuple(flags)) as standby,
+            standby.client() as client,
+        ):
+            wait_told(client, missing)

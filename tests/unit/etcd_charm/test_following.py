@@ -256,8 +256,8 @@ def test_nor_is_one_that_a_wrong_secret_keeps_from_following(option, part, level
         follower.NO_SUCCESSOR,
         START_ANEW,
         HOLDS_DATA.message,
-        "is ClientTLS(ca_file=...) its authority",
-        "give ClientTLS(cert_file=..., key_file=...)",
+        "is --follow-trusted-ca-file its authority",
+        "give --follow-cert-file and --follow-key-file",
     ],
 )
 def test_advice_of_the_engine_names_options_and_actions_instead_of_flags(said):
