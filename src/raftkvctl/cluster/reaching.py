@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
-from kvclient import Client, Member, Unavailable
+from kvclient import Client, KvClientError, Member, Unavailable
 from raftkvctl.options import Options, connect
 
 
@@ -17,6 +18,7 @@ class Roster:
     def __init__(self, options: Options) -> None:
         with connect(options) as client:
             self.members = client.member_list(linearizable=False)
+        self._options = options
         self._applied = 0
 
     def __iter__(self) -> Iterator[Member]:
@@ -25,7 +27,18 @@ class Roster:
         while unseen := [one for one in self.members if one.member_id not in seen]:
             member = min(unseen, key=lambda one: not one.client_urls)  # another may know them
             seen.add(member.member_id)
-            yield member
+            yield member if member.client_urls else self._find_at_endpoints(member)
+
+    def _find_at_endpoints(self, member: Member) -> Member:
+        """A member may run although its URLs are not listed: it needs a quorum to tell them."""
+        listed = {url for one in self.members for url in one.client_urls}
+        urls = map(self._options.url_of, self._options.endpoints)
+        found = replace(member, client_urls=tuple(url for url in urls if url not in listed))
+        try:
+            connect_member(self._options, found).close()
+        except KvClientError:
+            return member
+        return found
 
     def update(self, client: Client) -> None:
         """Take the list of one member, if it is newer."""
