@@ -6,6 +6,7 @@ both have samples of that time, and were too prompt to account for it.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, pairwise
@@ -40,6 +41,7 @@ TURNS: Final = 2
 SKEW_MS: Final = 1000
 """Clocks that differ by less are not corrected."""
 NO_HEARTBEAT: Final = "it answered no heartbeat"
+_ABOUT_CERTIFICATE: Final = re.compile("certificate|alert unknown ca", re.IGNORECASE)
 _ENDED: Final = attrgetter("ended_ms")
 
 
@@ -76,7 +78,7 @@ class Links:
             # A proxy lists only itself, without an ID.
             is_member = peer.member_id in self._names or not own_id
             unreachable = UNREACHABLE if is_member else REMOVED
-            if "certificate" in peer.trouble.lower():
+            if _ABOUT_CERTIFICATE.search(peer.trouble):
                 yield CERTIFICATE, other, peer.trouble, 1
             elif peer.trouble:
                 yield unreachable, other, peer.trouble, 1

@@ -127,6 +127,41 @@ def test_a_refused_certificate_is_named_at_a_long_address(tmp_path: Path, capsys
         cluster.kill()
 
 
+@pytest.mark.parametrize(
+    ("flag", "evidence"),
+    [
+        ("--tls-max-version=TLS1.2", "unknown ca"),
+        ("--tls-max-version=TLS1.3", "unknown ca"),
+        ("--peer-cert-allowed-cn=m0,m1,m2", "CN 'other' is not allowed"),
+    ],
+)
+def test_a_certificate_that_is_refused_in_one_direction_is_named(
+    tmp_path: Path, flag: str, evidence: str
+) -> None:
+    """The others reach that member, and only miss its answers: not even its client URLs arrive."""
+    cluster = TlsCluster(tmp_path, flag, has_plain=True)
+    authority = cluster.peers if "allowed" in flag else Authority(tmp_path, "strangers")
+    cert, key = authority.issue("other")
+    refused = cluster.members[2]
+    refused.arguments += [f"--peer-client-cert-file={cert}", f"--peer-client-key-file={key}"]
+    try:
+        for member in cluster.members:
+            member.start()
+        wait_for(lambda: all(map(is_healthy, cluster.plain_endpoints[:2])), 30, "the others serve")
+
+        def is_named() -> bool:
+            done = cluster.run("3", "diagnose", "-w", "json", program="raftkvctl")
+            return any(
+                "each other's certificate" in one["what"] and evidence in one["evidence"]
+                for one in json.loads(done.stdout)["problems"][:1]
+            )
+
+        wait_for(is_named, 6 * INTERVAL_S, "the certificate comes first")
+    finally:
+        for member in cluster.members:
+            member.kill()
+
+
 @pytest.mark.parametrize("workers", [0, 1])
 def test_clients_that_are_refused_to_spare_files_are_told(
     workers: int, tmp_path: Path, capsys: Output

@@ -70,6 +70,45 @@ def test_a_peer_that_does_not_answer_is_asked_again() -> None:
     assert asyncio.run(connect_after_silence()) == 2
 
 
+async def find_trouble_after_hang_up() -> str:
+    """What is held against a peer that ends a connection in place of an answer."""
+    writers: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+    loop = asyncio.get_running_loop()
+    async with await asyncio.start_server(lambda _, one: writers.put(one), "127.0.0.1") as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        link = PeerLink(host_with(lambda: None), MemberId(2), (url,), None, loop)
+        (await writers.get()).close()
+        second = await writers.get()
+        trouble = link.trouble
+        link.close()
+        second.close()
+        with contextlib.suppress(ConnectionError):
+            await second.wait_closed()
+    return trouble
+
+
+def test_a_peer_that_hangs_up_is_in_trouble() -> None:
+    assert asyncio.run(find_trouble_after_hang_up()).endswith("it gave no answer")
+
+
+async def list_told_to_refused(request: bytes) -> list[bytes]:
+    """What a caller gets whose certificate is refused, and whose request TLS hands on even so."""
+    host = Mock(cluster_id=1, member_id=1, membership=Membership(), find_removal=lambda _: "")
+    group = PeerConnections(host, Mock(side_effect=AssertionError))
+    group.guard = Mock(refusal=lambda _: "revoked")
+    transport = Mock(get_extra_info=lambda _: None)
+    connection = PeerConnection(group)
+    connection.connection_made(transport)
+    connection.data_received(request)
+    connection.connection_lost(None)
+    return [call.args[0] for call in transport.write.call_args_list]
+
+
+@pytest.mark.parametrize("asked", [MAGIC + b'{"cluster":"1","from":"2","to":"1"}\n', b"GET / "])
+def test_a_refused_caller_hears_why_and_nothing_else(asked: bytes) -> None:
+    assert asyncio.run(list_told_to_refused(asked)) == [b'{"error": "revoked"}\n']
+
+
 async def find_after_break() -> list[str]:
     """Which of a peer's two addresses is tried after the connection to the first has broken."""
     tried: list[str] = []

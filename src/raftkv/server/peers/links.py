@@ -264,6 +264,7 @@ class PeerLink(asyncio.Protocol):
         A peer that cannot answer at the former one is sent no entries, so never the one of our move.
         """
         if self._transport is not None and not set(self._list_own_urls()) <= set(self._named):
+            self._stop_timer()
             self._transport.abort()
 
     def _give_up(self) -> None:
@@ -300,9 +301,13 @@ class PeerLink(asyncio.Protocol):
         if self._transport is not None:
             self._transport.close()
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's name
+    def connection_lost(self, exc: Exception | None) -> None:
         """Tell the replica, and try again."""
         was_accepted = self._is_accepted
+        if self._transport is not None and self._timer is not None:  # an answer was due
+            # In TLS 1.3 a caller hears only after its handshake that its certificate is refused.
+            reason = exc if isinstance(exc, ssl.SSLError) else "it gave no answer"
+            self._say(f"peer {self._member_id:x} ended the connection: {reason}")
         self._stop_timer()
         self._transport = None
         self._is_accepted = False
@@ -463,6 +468,7 @@ class PeerConnection(asyncio.Protocol):
         self._sender = MemberId(0)
         self._reader: FrameReader | None = None
         self._incoming: Incoming | None = None
+        self._is_refused = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Wait for the introduction."""
@@ -472,16 +478,23 @@ class PeerConnection(asyncio.Protocol):
             INTRODUCTION_TIMEOUT_S, transport.abort
         )
         self._group.open.add(self)
-        self.close_if_refused()
+        self.close_if_refused(is_new=True)
 
-    def close_if_refused(self) -> None:
+    def close_if_refused(self, *, is_new: bool = False) -> None:
         """Drop a caller whose certificate is not (or no longer) good enough."""
         transport = self._transport
-        if transport is None:
+        if transport is None or self._is_refused:
             return
-        reason = self._group.guard.refusal(transport.get_extra_info("ssl_object"))
-        if reason:
-            _LOG.warning("rejected a peer connection: %s", reason)
+        tls = transport.get_extra_info("ssl_object")
+        reason = self._group.guard.refusal(tls)
+        if not reason:
+            return
+        _LOG.warning("rejected a peer connection: %s", reason)
+        if is_new and self._group.is_member_context(tls):  # else it would blame the network
+            self._is_refused = True
+            transport.write(json.dumps({"error": reason}).encode() + b"\n")
+            transport.close()
+        else:
             transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -519,7 +532,7 @@ class PeerConnection(asyncio.Protocol):
             except OSError as error:  # the sender goes on where this ended
                 _LOG.warning("cannot take a snapshot of %x: %s", self._sender, error)
                 self._close()
-        else:
+        elif not self._is_refused:  # TLS hands on what it has while it closes
             self._buffer += data
             self._begin()
 
