@@ -20,12 +20,12 @@ from raftkvctl.cluster.diagnosing import (
     select_problems,
 )
 from raftkvctl.cluster.diagnosis import GAP_MS, Problem
-from tests.simulation.diagnoses.history import EPOCH_S, STILL, Fault, History, plant
+from tests.simulation.diagnoses.history import EPOCH_S, STILL, UNHEARD, Fault, History, plant
 
 SEEDS = int(os.environ.get("DIAGNOSIS_SEEDS", "2000" if os.environ.get("RAFTKV_LONG") else "60"))
 SAMPLE_S = 7
 """An interval, and the longest turn that may end it."""
-AWAY = {*STILL, "cut"}
+AWAY = STILL | UNHEARD
 MEANWHILE_S = 15 + SAMPLE_S
 REASONS = {
     causes.RESTART: {"down"},
@@ -36,6 +36,7 @@ REASONS = {
     causes.CORRUPT: {"corrupt"},
     causes.STOPPED: {"taken over"},
     causes.LINK: {"slow link", "cut"},
+    causes.CERTIFICATE: {"refused"},
     causes.CONNECTIONS: {"handshakes"},
     causes.OTHER_PROGRAMS: {"hogs"},
     causes.THROTTLED: {"throttled"},
@@ -133,7 +134,7 @@ class Case:
             return True
         if is_shared and (len(leaders) > 1 or not leaders <= self.history.members.keys()):
             return True
-        kinds = {*STILL, "handshakes", *(("cut", "hogs", "slow link") if is_shared else ())}
+        kinds = {*STILL, "handshakes", *((*UNHEARD, "hogs", "slow link") if is_shared else ())}
         if fault.kind in ("slow disk", "slow link", "hogs"):
             kinds |= {"throttled"}
         if fault.kind == "frozen":
@@ -241,6 +242,7 @@ STORIES: dict[str, list[tuple]] = {
     "a pause of who was removed since": [("frozen", 2, 30, 33), ("removed", 2, 60, 999)],
     "a full disk of who was removed since": [("full disk", 2, 30, 45), ("removed", 2, 90, 999)],
     "a short cut of the leader": [("cut", 1, 30, 31)],
+    "a follower that is refused for a while": [("refused", 2, 30, 55)],
     "a long cut of the leader": [("cut", 1, 30, 70)],
     "an election that one hears of late": [("cut", 1, 30, 80), ("full disk", 2, 78, 90)],
     "a busy follower": [("handshakes", 2, 30, 60, 1.5)],

@@ -104,6 +104,9 @@ class Links:
         if not (is_slow or has_peak):
             return None
         own, theirs = (self._list_near(one, sample, peer) for one in (own_id, peer.member_id))
+        backs = (back for one in theirs for back in one.peers if back.member_id == own_id)
+        if not sample.version and any(back.trouble for back in backs):
+            return None  # the first format times a trip across the time without a way back
         lags_us = [max(map(_find_lag_us, end), default=0) for end in (own, theirs)]
         held_us = TURNS * sum(lags_us)
         unseen_us = sum(max(map(_find_unseen_us, end), default=0) for end in (own, theirs))

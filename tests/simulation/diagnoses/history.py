@@ -17,11 +17,13 @@ import pytest
 from etcdwire.messages import AlarmType
 from etcdwire.own_services.standby import STOP_MARK
 from raftkv.api.measures.figures import Figures
+from raftkv.server.peers.peers import Peers
 from raftkv.server.samples import recorder
 from raftkv.server.samples.machine import MachineCounters
 from raftkv.server.samples.recorder import LOOK_S, Recorder
 from raftkv.server.samples.standstills import Standstills
 from raftkv.store.upkeep.alarms import Alarms
+from raftkv.values import MemberId
 from raftkvctl.cluster.diagnosing import END_MS
 from raftkvctl.cluster.diagnosis import MemberHistory
 
@@ -40,6 +42,7 @@ KINDS: dict[str, tuple[tuple[float, ...], tuple[float, ...]]] = {
     "corrupt": ((1, 30), (0,)),
     "slow link": ((12, 70), (0.08, 0.28, 0.53)),
     "cut": ((1, 12, 70), (0,)),
+    "refused": ((1, 12, 70), (0,)),
     "handshakes": ((12, 30), (0.5, 1.5)),
     "hogs": ((12, 70), (0.08,)),
     "throttled": ((12, 70), (0.002, 0.08)),
@@ -56,6 +59,8 @@ ALARMS = {
     "taken over": (STOP_MARK << 48, AlarmType.CORRUPT),
 }
 STILL = {"down", "frozen", "asleep", "removed"}
+UNHEARD = {"cut", "refused"}
+"""The others turn the certificate of a refused member away, while their own connections stand."""
 
 
 @dataclass(frozen=True)
@@ -76,7 +81,7 @@ def plant(rng: random.Random, size: int, first_s: float) -> list[Fault]:
     kinds = [*rng.sample(list(KINDS), 3), rng.choice(("clock", "down", "frozen", "slow link"))]
     for _ in range(rng.choice((0, 1, 2, 3, 4, 6))):
         kind, member = rng.choice(kinds), min(rng.choice((1, 1, 2, 2, 3)), size)
-        if size < 3 and kind in ("slow link", "cut", "removed", "added", "lead"):
+        if size < 3 and kind in ("slow link", *UNHEARD, "removed", "added", "lead"):
             continue
         member = {"added": size + 1, "removed": 2, "clock": 1}.get(kind, member)
         lasts_s, size_s = map(rng.choice, KINDS[kind])
@@ -156,7 +161,20 @@ class Member:
         """``step`` calls."""
 
     def peer_trouble(self, member_id: int) -> str:
-        return "Connection refused" if "down" in self.history.members[member_id].faults else ""
+        if "down" in self.history.members[member_id].faults:
+            return "Connection refused"
+        return "certificate is revoked" if "refused" in self.faults else ""
+
+    def accept(self, member_id: int) -> None:
+        """Another member connects anew."""
+        peers: Any = SimpleNamespace(
+            figures=self.figures,
+            membership=self.membership,
+            _incoming=defaultdict(list),
+            _told={},
+            _links={},
+        )
+        Peers.incoming_opened(peers, MemberId(member_id), (), lambda: None)
 
     def stop(self) -> None:
         if self.recorder is not None:
@@ -206,7 +224,7 @@ class Member:
     def _learn_leader(self) -> None:
         history = self.history
         leader_id = history.leader_id if history.is_present(self.member_id) else 0
-        if "cut" not in self.faults and history.leader_id:
+        if not UNHEARD & self.faults.keys() and history.leader_id:
             self.machine.alarms = Alarms(history.alarms.active)
         if (leader_id, history.term) != (self.leader_id, self.term):
             self.leader_id, self.term = leader_id, history.term
@@ -272,10 +290,14 @@ class History:
                 for alarms in (self.alarms, *(one.machine.alarms for one in told)):
                     (alarms.activate if is_on else alarms.deactivate)(*alarm)
         for member_id, member in list(self.members.items()):
+            was_refused = "refused" in member.faults
             member.faults = {one.kind: one.size_s for one in active if one.member == member_id}
+            if was_refused and "refused" not in member.faults:
+                for other in self.members.values():
+                    other.accept(member_id)
             if "removed" in member.faults:
                 self.members.pop(member_id).stop()
-            elif not {*STILL, "cut"} & member.faults.keys():
+            elif not (STILL | UNHEARD) & member.faults.keys():
                 self._heard_s[member_id] = self.now_s
         self._elect()
         for member_id, member in self.members.items():
@@ -301,13 +323,15 @@ class History:
         """Send a heartbeat, and take the answers that arrive before the next."""
         peer, beats = leader.figures.peer(other.member_id), self._beats[other.member_id]
         faults = leader.faults | other.faults
-        if "down" in faults:
+        if "down" in faults or "refused" in leader.faults:
             peer.forget_unanswered()
             beats.clear()
             return
         if leader.turns:
             peer.begin_trip(int(self.now_s), self.now_s)
             beats.append((self.now_s, int(self.now_s)))
+        if "refused" in faults:
+            beats.clear()
         if {*STILL, "cut"} & faults.keys() or not other.turns:
             return
         trip_s = faults.get("slow link", 0.001) + other.late_s + 0.08 * ("throttled" in faults)

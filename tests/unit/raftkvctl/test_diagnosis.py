@@ -376,6 +376,15 @@ def test_who_was_removed_since_is_not_to_be_started() -> None:
     assert problem.remedy.startswith("nothing")
 
 
+def test_a_refusal_of_answers_is_no_slow_link_in_the_first_format() -> None:
+    members = cluster()
+    members[0].samples[14] = quiet(14, version=0, peers=[PeerSample(2, 700_000, 20_000_000)])
+    for sample in members[1].samples[10:14]:
+        sample.peers = [PeerSample(1, trouble="certificate is revoked")]
+    (problem,) = find_problems(members)
+    assert "certificate" in problem.title
+
+
 def test_effects_are_those_of_all_members() -> None:
     members = cluster(sync_mean_us=300_000)
     members[1].samples[12].failed = 5

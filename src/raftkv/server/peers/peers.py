@@ -331,7 +331,8 @@ class Peers:
             self.feed(Gone(member_id))
 
     def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...], close: Close) -> None:
-        """A peer connected for its messages."""
+        """A peer connected for its messages. Its answers were dropped while it had no connection."""
+        self.figures.peer(member_id).forget_unanswered()
         self._incoming[member_id].append(close)
         strangers = self._told.keys() - self.membership.members.keys()
         is_welcome = member_id in self.membership.members or len(strangers) < STRANGERS_MAX
