@@ -95,7 +95,9 @@ RESTART: Final = Cause(
 )
 WORKER_LOST: Final = Cause(5, "a worker process of {member} ended", RESTART.remedy)
 UNREACHABLE: Final = Cause(
-    6, "{member} could not reach {other}", "start {other}, or check the network to it"
+    6,
+    "{member} could not reach {other}",
+    "start {other}; if it runs, check its log, its peer URLs (http or https) and the network to it",
 )
 REMOVED: Final = Cause(
     6,

@@ -16,6 +16,7 @@ from etcdwire.own_services.samples import MemberSample
 from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
 from raftkvctl.cluster.causes import (
     BEHIND,
+    CERTIFICATE,
     CLIENTS,
     CLOCK,
     CONNECTIONS,
@@ -33,6 +34,7 @@ from raftkvctl.cluster.causes import (
     NOT_FOLLOWING,
     OTHER_PROGRAMS,
     OWN_WORK,
+    REMOVED,
     RESTART,
     RETIRED,
     STOLEN_CPU,
@@ -40,6 +42,7 @@ from raftkvctl.cluster.causes import (
     STOPPED,
     THROTTLED,
     UNCLEAR,
+    UNREACHABLE,
     UNRECORDED,
     WATCHES,
     WORKER_LOST,
@@ -90,6 +93,7 @@ DAY_MS: Final = 86_400_000
 """A sample takes the place of the one that was so much earlier."""
 _ENDED: Final = attrgetter("ended_ms")
 _ALARM: Final = re.compile(r"memberID:(\d+) alarm:(NOSPACE|CORRUPT)")
+_LAST: Final = "; most recently: "
 UNKNOWN_ABSENCE: Final = "no sample is left of when it stopped"
 
 
@@ -324,6 +328,9 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
             problem.began_ms, problem.ended_ms = min(problem.began_ms, began_ms), sample.ended_ms
             if worst > problem.worst:
                 problem.worst, problem.evidence = worst, evidence
+            elif cause in (CERTIFICATE, UNREACHABLE, REMOVED):  # no reason is worse than another
+                first = problem.evidence.partition(_LAST)[0]
+                problem.evidence = first if evidence == first else first + _LAST + evidence
         former = sample
     return _join_doubts(found)
 
@@ -541,7 +548,7 @@ def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
 def list_affected(problem: Problem, members: Iterable[MemberHistory]) -> Iterator[MemberSample]:
     """The samples of all members while it lasted, and shortly after."""
     # Silence shows only once it fills an interval: the election that it caused is over by then.
-    is_seen_late = problem.cause is NO_LEADER or problem.evidence == NO_HEARTBEAT
+    is_seen_late = problem.cause is NO_LEADER or problem.evidence.startswith(NO_HEARTBEAT)
     began_ms = problem.began_ms - (GAP_MS if is_seen_late else 0)
     for member in members:
         first = bisect_right(member.samples, began_ms, key=_ENDED)

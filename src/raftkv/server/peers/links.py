@@ -294,7 +294,7 @@ class PeerLink(asyncio.Protocol):
             _LOG.info("established connection with peer %x", self._member_id)
             self._host.peer_level(self._member_id, level)
             return
-        reason = str(answer.get("error"))
+        reason = str(answer.get("error", "what answers is no peer port of raftkvd"))
         self._say(f"peer {self._member_id:x} refused us: {reason}")
         if reason == "removed":
             self._host.removed_by(self._member_id)
