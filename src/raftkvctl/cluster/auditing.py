@@ -29,7 +29,7 @@ from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.times import parse_time, read_time
 from raftkvctl import printing
 from raftkvctl.cluster.diagnosing import END_MS, ask_samples, find_span
-from raftkvctl.cluster.reaching import Roster, connect_member
+from raftkvctl.cluster.reaching import NO_URLS, Roster, connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.options import Options, UsageError
 from raftkvctl.progress import with_progress
@@ -158,7 +158,7 @@ def _ask_all(
             missing.append(THROUGH_PROXY)
         name = member.name or f"{member.member_id:x}"
         if not member.client_urls:
-            missing.append(f"{name} has not started yet")
+            missing.append(f"{name} {NO_URLS}")
             continue
         try:
             with connect_member(options, member) as one:

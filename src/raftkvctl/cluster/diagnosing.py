@@ -38,7 +38,7 @@ from raftkvctl.cluster.diagnosis import (
     list_affected,
     look_at_part,
 )
-from raftkvctl.cluster.reaching import Roster, connect_member
+from raftkvctl.cluster.reaching import NO_URLS, Roster, connect_member
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.options import Options, UsageError
 
@@ -223,7 +223,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
         history = MemberHistory(member.name or f"{member.member_id:x}", member.member_id)
         histories[member.member_id] = history
         if not member.client_urls:
-            reasons[member.member_id] = "has not started yet"
+            reasons[member.member_id] = NO_URLS
             continue
         try:
             with connect_member(options, member) as client:

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Final
 
 from kvclient import Client, KvClientError, Member, Unavailable
 from raftkvctl.options import Options, connect
+
+NO_URLS: Final = "has not started yet, or runs at client URLs that are not known"
+"""A member tells them through the log: it, or the one that was asked, may never have had a leader."""
 
 
 class Roster:
@@ -56,7 +60,7 @@ def connect_member(options: Options, member: Member) -> Client:
     """
     if not member.member_id:  # a proxy, which advertises 127.0.0.1:23790 unless it is told better
         return connect(options)
-    problem = Unavailable("it has not started yet")
+    problem = Unavailable(f"it {NO_URLS}")
     for url in member.client_urls:
         client = connect(options, url)
         try:

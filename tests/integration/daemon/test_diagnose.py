@@ -236,6 +236,22 @@ def test_who_is_cut_off_hides_no_new_member(tmp_path: Path, capsys: Output) -> N
             assert "has not started yet" in capsys.readouterr().err
 
 
+def test_who_runs_without_a_leader_is_not_called_unstarted(tmp_path: Path, capsys: Output) -> None:
+    cluster = Cluster("raftkv", tmp_path, size=3)
+    cluster.make_members(["m0", "m1", "m2"])
+    words = cluster.members[2].arguments
+    words[words.index("--listen-peer-urls") + 1] = f"http://127.0.0.1:{free_ports(1)[0]}"
+    try:
+        for member in cluster.members:
+            member.start()
+        wait_for(lambda: is_healthy(cluster.endpoints[0]), 30, "the others serve")
+        for command in (["diagnose"], ["audit", "k"]):
+            run(["--endpoints", cluster.endpoints[0], *command])
+            assert "m2 has not started yet, or runs at" in capsys.readouterr().err
+    finally:
+        cluster.kill()
+
+
 def test_a_member_of_an_earlier_version_hides_no_other(tmp_path: Path, capsys: Output) -> None:
     released = unpack("daemon-0.1.0.tar.xz", tmp_path / "released")
     with Cluster("raftkv", tmp_path, size=2, sources=released) as cluster:
