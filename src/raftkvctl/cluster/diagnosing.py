@@ -218,6 +218,7 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
     """
     histories: dict[int, MemberHistory] = {}
     reasons: dict[int, str] = {}
+    refusal: RequestError | None = None
     roster = Roster(options)
     for member in roster:
         history = MemberHistory(member.name or f"{member.member_id:x}", member.member_id)
@@ -232,15 +233,17 @@ def _read(options: Options) -> tuple[list[MemberHistory], list[str]]:
                 status = client.status()
                 history.errors = status.errors if status.leader_id == status.member_id else ()
         except RequestError as error:
-            if error.code != Code.UNIMPLEMENTED:
-                raise
             reasons[member.member_id] = _UNABLE
+            if error.code != Code.UNIMPLEMENTED:  # who is cut off may not know the user
+                reasons[member.member_id], refusal = f"refuses: {error.message}", error
         except KvClientError as error:
             reasons[member.member_id] = f"does not answer: {error.message}"
     listed = [histories[one.member_id] for one in roster.members]
     missing = [
         f"{one.name} {reasons[one.member_id]}" for one in listed if one.member_id in reasons
     ]
+    if refusal is not None and len(missing) == len(listed):
+        raise refusal
     if _UNABLE in reasons.values() and len(missing) == len(listed):
         raise KvClientError("this server keeps no samples: raftkvd does")
     return listed, missing

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -250,6 +251,25 @@ def test_who_runs_without_a_leader_is_not_called_unstarted(tmp_path: Path, capsy
             assert "m2 has not started yet, or runs at" in capsys.readouterr().err
     finally:
         cluster.kill()
+
+
+def test_a_member_that_refuses_the_login_hides_no_other(tmp_path: Path, capsys: Output) -> None:
+    with RelayedCluster("raftkv", tmp_path) as cluster:
+        cluster.wait_published()
+        cluster.lead(cluster.members[0])
+        words = ["--endpoints", cluster.endpoints[0]]
+        for command in ("user add root:pw", "user grant-role root root", "auth enable"):
+            assert run([*words, *command.split()]) == 0
+        assert run(["--endpoints", cluster.endpoints[2], "--user=root:pw", "get", "k"]) == 0
+        cluster.cut_off(cluster.members[2])
+        for command in ("user add new:pw", "user grant-role new root", "user add plain:pw"):
+            assert run([*words, "--user=root:pw", *command.split()]) == 0
+        for user, code, told in (("new", 0, "m2 refuses"), ("plain", 1, "Error: ")):
+            login = json.dumps({"name": user, "password": "pw"}).encode()
+            with urlopen(f"{cluster.endpoints[0]}/v3/auth/authenticate", login) as answer:
+                token = json.load(answer)["token"]
+            assert run([*words, f"--auth-jwt-token={token}", "diagnose"]) == code
+            assert told in capsys.readouterr().err
 
 
 def test_a_member_of_an_earlier_version_hides_no_other(tmp_path: Path, capsys: Output) -> None:
