@@ -421,3 +421,23 @@ def test_what_has_waited_for_the_bucket_is_joined_in_parts(seed, tmp_path, monke
     largest = max(map(len, segments.values()))
     assert max(map(len, story.store.objects.values())) < size_max + largest
     assert story.restore_to(Point(0, len(story.rows) + 1)) == story.rows
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_path):
+    """That has the whole folder, whereas the charm fetches only up to the time."""
+    story, whole = Story(seed, tmp_path / "machines"), tmp_path / "whole"
+    whole.mkdir()
+    story.take_snapshot()
+    start, step_at = story.second, story.rng.randrange(8, 16)
+    for number in range(20):
+        story.second += -story.rng.randrange(1, 20) if number == step_at else 3
+        name, data = story.make_segment()
+        story.archive.put(story.history, name, data)
+        (whole / name).write_bytes(data)
+    for second in range(start + 4, start + 60):
+        try:
+            meant = story.rows[: History(whole, 1).find_revision(second) - 1]
+        except ArchiveError:
+            meant = None
+        assert story.restore_to(Point(second)) == meant

@@ -10,15 +10,16 @@ Nothing here asks the bucket: `store` lists what it has, and fetches what was ch
 | a time and a revision | the one of that time, if the bucket knows it for certain or a snapshot is named |
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import SNAPSHOT_PREFIX, is_dated
 from etcd_charm.cluster.interfaces.histories import list_shared, parse_history
-from etcdwire.changes.segments import Span
+from etcdwire.changes.segments import Moment, Span
 from etcdwire.data_classes import frozen
+from kvclient.archive.collector import SILENT_S
 from kvclient.archive.times import format_time
 
 SEE_RESTORABLE: Final = "see the result restorable of the action list-snapshots"
@@ -26,6 +27,9 @@ NO_SNAPSHOT: Final = (
     "no snapshot in the bucket is from before that and continued by archived changes: "
     f"{SEE_RESTORABLE}"
 )
+SET_BACK_S: Final = 900
+"""So far beyond a time changes are read, to see whether it came again. S3 refuses a clock that is off by
+more."""
 
 
 @frozen
@@ -185,3 +189,37 @@ def list_candidates(continued: Sequence[Restorable], point: Point) -> list[Resto
             f"may have used it again: add id={former.base.snapshot_id}, or {SEE_RESTORABLE}"
         )
     raise NeedsOperator(NO_SNAPSHOT)
+
+
+def demand_one_pass(moments: Iterable[Moment], second: int, revision: int) -> None:
+    """Refuse a time that the archiver's clock had twice, by the rule of `History.find_revision`.
+
+    Args:
+        moments: of the changes in their order; only as many are taken as are needed.
+        second: the time.
+        revision: one from before that time, after which the moments count.
+
+    Raises:
+        NeedsOperator: names the revisions of both.
+    """
+    passes: list[int] = []
+    is_before, peak = True, 0
+    for moment in moments:
+        if moment.revision <= revision:
+            continue
+        if is_before and moment.second >= second:
+            if moment.is_late and not passes:  # the replay takes no such pass
+                return
+            passes.append(revision)
+            is_before = False
+        elif moment.second < min(second, peak - SILENT_S):
+            is_before = True
+        revision, peak = moment.revision, max(peak, moment.second)
+        if len(passes) > 1 or peak > second + SET_BACK_S:
+            break
+    if passes and (is_before or len(passes) > 1):
+        raise NeedsOperator(
+            f"{format_time(second)}: the archiver's clock was set back, so that it came to this time "
+            f"at revision {passes[0]} and at revision {revision if is_before else passes[1]}: "
+            "name a revision"
+        )

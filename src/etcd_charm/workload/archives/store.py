@@ -7,8 +7,8 @@ can be restored without a look into any object. No object is ever moved.
 
 import math
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
 from itertools import takewhile
@@ -31,6 +31,7 @@ from etcd_charm.workload.archives.choice import (
     Point,
     Present,
     Restorable,
+    demand_one_pass,
     list_candidates,
     list_distinct,
 )
@@ -40,6 +41,7 @@ from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotStore
 from etcdwire.changes.rows import Row, revision_of
 from etcdwire.changes.segments import (
     Header,
+    Moment,
     Segment,
     SegmentBuilder,
     SegmentError,
@@ -51,7 +53,7 @@ from etcdwire.changes.segments import (
     name_segment,
     parse_name,
 )
-from kvclient.archive.chain import find_chain
+from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time
 
@@ -387,12 +389,25 @@ class ArchiveStore:
         """Write the segments up to a point; return its revision, or 0 if their replay has to find it.
 
         Raises:
-            NeedsOperator: as `fetch`.
+            NeedsOperator: as `fetch`, or the archiver's clock had that time twice.
         """
         self.fetch(found, target, revision=point.revision, second=point.second)
-        if not point.revision and _is_state_at(found.base, point.second, target):
-            return found.base.revision
-        return point.revision
+        if point.revision:
+            return point.revision
+        before = max(found.base.revision, find_end(list_spans(target)[:-1]))
+        with closing(self._read_moments(found.history, before)) as moments:
+            demand_one_pass(moments, point.second, before)
+        return found.base.revision if _is_state_at(found.base, point.second, target) else 0
+
+    def _read_moments(self, history: str, revision: int) -> Generator[Moment, None, None]:
+        """Give the times of the segments after a revision, up to one that cannot be read."""
+        segments = self.list_segments(history)
+        names = (segments[span] for span in find_chain(segments, revision) if span.last > revision)
+        with suppress(
+            NeedsOperator, SegmentError
+        ):  # later changes may be lost, or have another key
+            for name, data in self._objects.read_all(names):
+                yield from decode_segment(self._open(name, data)).moments
 
     def fetch(
         self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
