@@ -8,6 +8,7 @@ import shutil
 import time
 from contextlib import suppress
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -441,3 +442,27 @@ def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_pa
         except ArchiveError:
             meant = None
         assert story.restore_to(Point(second)) == meant
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_leader_that_was_cut_off_hides_no_times_of_the_next_one(seed, tmp_path):
+    """When it is back it archives all that it has missed, late and in larger segments."""
+    story = Story(seed, tmp_path / "machines")
+    story.write()
+    steps = [story.write] * 12
+    steps.insert(story.rng.randrange(6), story.take_snapshot)
+    for step in (*steps, story.write):
+        story.tick()
+        step()
+    points = [Point(second) for second in story.had]
+    known = [story.restore_to(point) for point in points]
+    assert any(known)
+    story.tick()
+    rows, cuts = story.rows, sorted(story.rng.sample(range(len(story.rows)), 3))
+    for first, end in pairwise(cuts):
+        story.rows = rows[:end]
+        name, data = story.pack(first)
+        if name not in story.store.list_names(f"app/changes/{story.history}"):
+            story.archive.put(story.history, name, data)
+    for point, restored in zip(points, known, strict=True):
+        assert restored is None or story.restore_to(point) == restored

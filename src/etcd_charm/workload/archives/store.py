@@ -419,6 +419,7 @@ class ArchiveStore:
 
         The archiver goes on meanwhile: a segment may be gone that was there, and a joined one has it.
         One that is damaged, or has another key, counts as missing: others may have its changes.
+        So does one that was late at that second, if others have them: see `_demand_best_times`.
 
         Raises:
             NeedsOperator: changes are missing, or there is no room.
@@ -427,7 +428,7 @@ class ArchiveStore:
         unusable: dict[str, str] = {}
         while True:
             segments = self.list_segments(found.history)
-            usable = (span for span, name in segments.items() if name not in unusable)
+            usable = {span: name for span, name in segments.items() if name not in unusable}
             chain = find_chain(usable, max(found.base.revision, reached))
             names = [segments[span] for span in chain if span.last > reached]
             lasts = {segments[span]: span.last for span in chain}
@@ -435,6 +436,9 @@ class ArchiveStore:
                 for name, data in self._objects.read_all(names):
                     try:
                         header, opened = _cut(name, self._open(name, data), lasts[name])
+                        if not revision and 0 < second <= header.last_second:
+                            end = max(found.base.revision, reached)
+                            _demand_best_times(name, opened, second, usable, end)
                     except NeedsOperator as need:
                         unusable[name] = str(need)
                         break
@@ -528,6 +532,25 @@ def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
         if whole.header.last > last:
             segment = cut_segment(whole, last)
         return decode_header(segment), segment
+
+
+def _demand_best_times(
+    name: str, segment: bytes, second: int, usable: Mapping[Span, str], revision: int
+) -> None:
+    """Refuse a segment that was late at a second, if others have its changes after a revision.
+
+    A former leader that was cut off archives at once all that the next one has archived in time.
+
+    Raises:
+        NeedsOperator: they have.
+    """
+    with _naming(name):
+        moments = decode_segment(segment).moments
+    reaching = (one for one in moments if one.second >= second and one.revision > revision)
+    if (first := next(reaching, None)) and first.is_late:
+        others = (span for span, other in usable.items() if other != name)
+        if find_end(find_chain(others, revision)) >= first.revision:
+            raise NeedsOperator(f"{name} was archived late")
 
 
 def _keep(folder: Path, header: Header, segment: bytes) -> None:
