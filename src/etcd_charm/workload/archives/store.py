@@ -403,9 +403,8 @@ class ArchiveStore:
         """Give the times of the segments after a revision, up to one that cannot be read."""
         segments = self.list_segments(history)
         names = (segments[span] for span in find_chain(segments, revision) if span.last > revision)
-        with suppress(
-            NeedsOperator, SegmentError
-        ):  # later changes may be lost, or have another key
+        # Later changes may be lost, or have another key.
+        with suppress(NeedsOperator, SegmentError):
             for name, data in self._objects.read_all(names):
                 yield from decode_segment(self._open(name, data)).moments
 
