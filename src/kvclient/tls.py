@@ -146,6 +146,8 @@ def describe_tls_problem(error: ssl.SSLError) -> str:
         )
     if "CERTIFICATE_REQUIRED" in text or "certificate required" in text:
         return f"the server demands a client certificate: give {SETTINGS['cert']}"
+    if "CERTIFICATE_EXPIRED" in text:
+        return "the server says that our client certificate has expired, or is not valid yet"
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError):
         return (
             "the server closed the connection during TLS: does it speak TLS here? Else use http://"

@@ -111,7 +111,10 @@ class Connection:
                 ) from None
             except OSError as error:
                 raw.close()
-                raise Unavailable(f"TLS handshake failed: {error}", self.endpoint) from None
+                text = f"TLS handshake failed: {error}"
+                if isinstance(error, TimeoutError):  # see ``failover.SAY_LITTLE``
+                    text = "no answer to the TLS handshake within the time limit"
+                raise Unavailable(text, self.endpoint) from None
         forks.own(self)
         self._await_greeting(until_s)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.daemon.test_certificates import Server
+from tests.kit.authority import HOUR, NOW
 from tests.kit.servers import SOURCES, Cluster, is_healthy
 from tests.kit.waiting import wait_for
 
@@ -76,6 +77,7 @@ def say(*arguments: str, within: str = "20s") -> str:
 def test_wrong_ways_to_a_tls_member(setup: Setup) -> None:
     tls, url = setup.tls, setup.tls.process.client_url
     foreign = [str(path) for path in tls.others.issue("stranger")]
+    expired = [str(path) for path in tls.clients.issue("late", ends=NOW - HOUR / 2)]
     trusted = setup.trust(tls.servers.path)
     elsewhere = url.replace("127.0.0.1", "localhost")
     mistakes = {
@@ -84,6 +86,7 @@ def test_wrong_ways_to_a_tls_member(setup: Setup) -> None:
         ("--endpoints", elsewhere, *setup.files): "is --cacert its authority, and the address one",
         ("--endpoints", url, *trusted): NO_CERTIFICATE,
         ("--endpoints", url, *trusted, "--cert", foreign[0], "--key", foreign[1]): REFUSED,
+        ("--endpoints", url, *trusted, "--cert", expired[0], "--key", expired[1]): "has expired",
         (
             "--endpoints", tls.process.peer_url, *setup.trust(tls.peers.path), *setup.files[2:]
         ): "clients use 2379",
@@ -119,6 +122,7 @@ def test_nobody_is_there(setup: Setup) -> None:
         "http://127.0.0.1:1": "connection refused",
         "http://no-such-host.invalid:2379": "the host's name is not known",
         setup.silent: "no answer within 3",
+        setup.silent.replace("http", "https"): "no answer to the TLS handshake",
     }
     for url, text in mistakes.items():
         assert text in say("--endpoints", url, "put", "a", "b", within="3s")
