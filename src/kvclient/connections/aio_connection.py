@@ -29,6 +29,7 @@ from kvclient.coordination.own_threads import in_own_thread
 from kvclient.errors import KvClientError, Unavailable
 from kvclient.methods.answers import (
     ENDED_BY_ANSWER,
+    NO_MORE_CALLS,
     Metadata,
     broken_protocol,
     check_is_grpc,
@@ -371,8 +372,7 @@ class AsyncConnection(asyncio.Protocol):
         if problem is not None:
             raise Unavailable(problem.message, self.endpoint)
         if self._session.is_going_away:
-            text = "the server takes no more calls over this connection"
-            raise Unavailable(text, self.endpoint, is_untouched=True)
+            raise Unavailable(NO_MORE_CALLS, self.endpoint, is_untouched=True)
         headers = request_headers(self._scheme, self._authority, path, metadata)
         is_ended_by_answer = end and path == ENDED_BY_ANSWER
         ends_now = end and not is_ended_by_answer

@@ -22,6 +22,7 @@ from kvclient.coordination import forks
 from kvclient.errors import KvClientError, Unavailable
 from kvclient.methods.answers import (
     ENDED_BY_ANSWER,
+    NO_MORE_CALLS,
     Metadata,
     broken_protocol,
     check_is_grpc,
@@ -227,6 +228,8 @@ class Connection:
         """
         remaining = iter(bodies)
         while some := list(islice(remaining, min(self._session.streams_max, CALLS_TOGETHER))):
+            if self._session.is_going_away:  # it would not even refuse them
+                raise Unavailable(NO_MORE_CALLS, self.endpoint, is_untouched=True)
             calls = [
                 self.open(path, body, end=True, timeout_s=timeout_s, metadata=metadata)
                 for body in some

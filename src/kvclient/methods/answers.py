@@ -20,6 +20,7 @@ _LEARNER: Final = "etcdserver: rpc not supported for learner"
 _STOPPED: Final = "raft: stopped"
 """What etcd says, without a code for it either, when its member was removed during a call."""
 _NO_STATUS: Final = "the answer ended without a status"
+NO_MORE_CALLS: Final = "the server takes no more calls over this connection"
 ENDED_BY_ANSWER: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 """A call whose request may go on. Once it ends, etcd's gRPC proxy cancels the call: so it ends after the
 answer, and what becomes of the call then does not matter."""
@@ -91,8 +92,7 @@ def check_status(stream: ClientStream, endpoint: str) -> None:
         Unavailable: in one after which another endpoint may do better, or without a status.
     """
     if stream.reset_code == REFUSED_STREAM:
-        text = "the server takes no more calls over this connection"
-        raise Unavailable(text, endpoint, is_untouched=True)
+        raise Unavailable(NO_MORE_CALLS, endpoint, is_untouched=True)
     if stream.reset_code is not None:
         raise Unavailable(
             f"stream reset by server (code {stream.reset_code})", endpoint, is_ambiguous=True
