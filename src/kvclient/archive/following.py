@@ -39,6 +39,8 @@ ANSWERS_MAX: Final = 64
 """Waiting to be taken; then the watch is not read until there is room, and the cluster waits."""
 ANSWER_BYTES: Final = 1 << 20
 """Each so many count as one more answer: etcd sends a thousand revisions at once, of any size."""
+REFILL_S: Final = 0.05
+"""For the next answer of a watch that was held up."""
 PAUSE_S: Final = 0.5
 """Before a watch that ended is opened again."""
 REFUSALS_MAX: Final = 120
@@ -408,11 +410,18 @@ class Following:
         self._add(answer)
 
     def _take_waiting(self, answers: Backlog) -> None:
-        """Fill a segment that is due: each answer that waits may be overdue, and would get its own."""
-        for _ in range(ANSWERS_MAX):
-            if answers.empty() or self._collector.is_full:
-                return
-            self._add(answers.get_nowait())
+        """Fill a segment that is due: each answer that waits may be overdue, and would get its own.
+
+        More wait behind the backlog while the archive lacks what the last look showed.
+        """
+        end_s, count = time.monotonic() + LOOK_S, 0
+        with contextlib.suppress(queue.Empty):
+            while not self._collector.is_full and time.monotonic() < end_s:
+                is_behind = self._collector.next_revision <= self._revision
+                if count >= ANSWERS_MAX and not is_behind:
+                    return
+                self._add(answers.get(timeout=REFILL_S if is_behind else 0))
+                count += 1
 
     def _add(self, answer: Answer) -> None:
         if isinstance(answer, Exception):

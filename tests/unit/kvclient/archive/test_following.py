@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from itertools import combinations, pairwise
 from types import SimpleNamespace
@@ -12,7 +13,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.changes import rows as change_rows
 from etcdwire.changes.rows import rows_of
-from etcdwire.changes.segments import decode_segment
+from etcdwire.changes.segments import decode_segment, name_segment
 from etcdwire.errors import AUTH_OLD_REVISION, PERMISSION_DENIED, TOO_MANY_REQUESTS, ApiError, Code
 from etcdwire.hot import encode_tombstone
 from etcdwire.protobuf import encode
@@ -81,6 +82,28 @@ def test_overdue_answers_share_a_segment_until_it_is_full(
     while not answers.empty() or collector.wait_s is not None:
         archiver._take(answers)
     assert [len(list(decode_segment(data).rows())) for data in kept] == sizes
+
+
+def test_an_overdue_segment_takes_more_than_the_backlog_holds(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A watch of etcd has an answer for each revision: a slow disk got only so many at a time."""
+    monkeypatch.setattr(following, "LOOK_S", 60)
+    monkeypatch.setattr(following, "REFILL_S", 60)
+    answers, kept, last = Backlog(), [], 5 * ANSWERS_MAX
+
+    def read() -> None:
+        for revision in range(2, last + 1):
+            rows = list(rows_of([put(b"k", revision)]))
+            answers.put(((rows, set()), time.monotonic() - 60, 0))
+
+    threading.Thread(target=read, daemon=True).start()
+    client: Any = None
+    archiver = Following(client, Collector(2), lambda name, _: kept.append(name), pytest.fail)
+    archiver._revision = last
+    while not kept:
+        archiver._take(answers)
+    assert kept == [name_segment(2, last)]
 
 
 def take_in_fragments(cursor: RowCursor, events: list[m.Event], cuts: tuple[int, ...]) -> None:
