@@ -279,6 +279,8 @@ class History:
         """
         asked = format_time(second)
         passes = self._find_passes(second)
+        while self._avoid_late(second, passes):
+            passes = self._find_passes(second)
         # A calendar that was set back had most likely jumped ahead before: that pass says nothing.
         if any(one.after and not one.after.is_late for one in passes[:-1]):
             revisions = " and at ".join(f"revision {one.revision}" for one in passes)
@@ -313,6 +315,21 @@ class History:
                     return self.find_revision(second, remedy)
                 self._demand_continued(earlier, later)
         return revision
+
+    def _avoid_late(self, second: int, passes: list[_Pass]) -> bool:
+        """Go on without the segment that was late at a second, if the others reach as far.
+
+        An archiver that was held up writes at once all that another one has archived in time.
+        """
+        span = next((s for s in self._chain if self._headers[s].last_second >= second), None)
+        if span is None or any(not one.after or not one.after.is_late for one in passes):
+            return False
+        chain = find_chain(self._headers.keys() - {span}, self.revision)
+        if find_end(chain) < self.last_revision:
+            return False
+        del self._headers[span]
+        self._chain = chain
+        return True
 
     def _demand_continued(self, earlier: Segment, later: Segment) -> None:
         """Refuse neighbours in the chain that are of two histories.

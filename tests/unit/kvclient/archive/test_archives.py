@@ -356,6 +356,24 @@ def test_a_time_means_what_was_there_when_it_began(tmp_path: Path) -> None:
         History(tmp_path, 4).find_revision(DAY + 12)
 
 
+@pytest.mark.parametrize(
+    "late", [[(2, 14)], [(5, 14)], [(3, 9), (10, 16)], [(4, 11), (5, 19)], [(2, 7), (9, 18)]]
+)
+def test_an_archiver_that_was_held_up_hides_no_times_of_another_one(
+    tmp_path: Path, late: list[tuple[int, int]]
+) -> None:
+    for first in range(2, 20, 3):
+        keep(tmp_path, first, first + 2)
+    for first, last in late:
+        builder = SegmentBuilder(1)
+        builder.add(list(History(tmp_path, first - 1).rows(last)), DAY + 99, is_late=True)
+        write_segment(tmp_path, name_segment(first, last), builder.finish({}))
+    for revision in range(2, 19):
+        history = History(tmp_path, 2)
+        assert history.find_revision(DAY + revision + 1) == revision
+        assert len(list(history.rows(19))) == 17
+
+
 def test_a_time_among_late_changes_is_refused(tmp_path: Path) -> None:
     keep(tmp_path, 2, 6)
     keep(tmp_path, 9, 12)
