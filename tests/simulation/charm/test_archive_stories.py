@@ -466,3 +466,16 @@ def test_a_leader_that_was_cut_off_hides_no_times_of_the_next_one(seed, tmp_path
             story.archive.put(story.history, name, data)
     for point, restored in zip(points, known, strict=True):
         assert restored is None or story.restore_to(point) == restored
+
+
+def test_a_snapshot_dates_its_changes_although_they_are_archived_later(tmp_path):
+    story = Story(0, tmp_path)
+    story.make_segment()
+    for step in (story.take_snapshot, story.tick, story.tick):
+        story.tick()
+        step()
+    story.archive.put(story.history, *story.pack(0))
+    second = story.second
+    story.tick()
+    story.write()
+    assert story.restore_to(Point(second)) == story.had[second]

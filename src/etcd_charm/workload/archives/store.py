@@ -447,7 +447,8 @@ class ArchiveStore:
                         return
                     _keep(target, header, opened)
                     has_second = not revision and 0 < second <= header.last_second
-                    if has_second or 0 < revision <= header.last:
+                    is_later = header.last > found.base.revision  # only such changes date it
+                    if (has_second and is_later) or 0 < revision <= header.last:
                         return
                     reached = header.last
                 else:
