@@ -114,6 +114,15 @@ class Case:
             is_near = any(first_s - MEANWHILE_S < one < last_s + MEANWHILE_S for one in times_s)
             assert is_near or not problem.leader_changes, problem
 
+    def check_absent_leaders(self) -> None:
+        for problem in self.problems:
+            if problem.cause is causes.NO_LEADER and "five seconds" in problem.evidence:
+                first_s, last_s = self.find_span(problem)
+                times_s = self.history.members[int(problem.member[1:])].led_s
+                within = [one for one in times_s if first_s < one < last_s]
+                gaps_s = (b - a for a, b in pairwise([first_s, *within, last_s]))
+                assert max(gaps_s) > 4.5, problem
+
     def list_moments(self, fault: Fault) -> list[float]:
         """Of a fault, but for the time that no sample has yet."""
         if fault.kind in ("added", "removed", "lead"):
@@ -180,6 +189,7 @@ class Case:
         assert all(one.began_ms <= one.ended_ms <= self.now_ms + 2000 for one in self.problems)
         if self.has_sure_times():
             self.check_elections()
+            self.check_absent_leaders()
             self.check_nothing_is_invented()
             self.check_all_is_named()
             self.check_quiet_times()
@@ -215,6 +225,18 @@ def test_no_absences_bring_an_alarm_back(seed: int, tmp_path: Path) -> None:
     case = Case(History(rng, 3, faults, tmp_path), 170)
     for problem in (one for one in case.problems if one.cause.is_shared):
         assert alarm.touches(*case.find_span(problem), SAMPLE_S), problem
+
+
+@pytest.mark.parametrize("seed", range(SEEDS // 3))
+def test_a_link_that_flaps(seed: int, tmp_path: Path) -> None:
+    rng, faults, at_s = random.Random(seed), [], 20.0
+    while at_s < 80:
+        faults.append(cut := Fault("cut", 2, at_s, at_s + rng.uniform(2, 4.5)))
+        at_s = cut.ended_s + rng.uniform(0.5, 3)
+    case = Case(History(rng, 3, faults, tmp_path), 110)
+    case.check_elections()
+    case.check_absent_leaders()
+    case.check_nothing_is_invented()
 
 
 def test_a_clock_that_goes_back_in_an_absence_hides_no_restart(tmp_path: Path) -> None:

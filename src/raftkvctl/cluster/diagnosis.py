@@ -144,6 +144,8 @@ class MemberHistory:
     """Whether all its samples are from before its start."""
     errors: Sequence[str] = ()
     """Those of its present status, if it leads: others may not know that an alarm has ended."""
+    led: set[int] = field(default_factory=set)
+    """The ends of the intervals in which it heard of a leader anew, be that the former one."""
 
 
 def find_problems(
@@ -166,6 +168,7 @@ def correct_leader_changes(members: Sequence[MemberHistory]) -> None:
     """
     for member in members:
         led_term, counts_first = 0, False
+        member.led = {one.ended_ms for one in member.samples if one.leader_changes}
         for one in member.samples:
             if one.uptime_ms <= one.interval_ms:  # version 1 counts the first leader of a run
                 counts_first = not one.version
@@ -311,6 +314,7 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
         found_now = chain(
             between,
             _look(sample, former, usual_sync_us),
+            _look_for_leader(member, sample, former),
             links.look(member.member_id, sample, leads=leads),
         )
         for one in found_now:
@@ -405,8 +409,6 @@ def _look(
     if sample.memory_waiting >= MEMORY_WAITING:
         text = f"programs waited for memory {sample.memory_waiting / 10:.0f} % of the time"
         yield MEMORY, "", text, sample.memory_waiting
-    if former is not None and not (sample.leader_id or former.leader_id):
-        yield NO_LEADER, "", "for five seconds or more", 1
     is_slow = sample.sync_mean_us >= SLOW_SYNC_US or sample.sync_longest_us >= LONG_SYNC_US
     # Whoever waits for a core is late with everything, and so are syncs.
     lacks_core = max(sample.cpu_waiting, sample.throttled) >= WAITING
@@ -434,6 +436,18 @@ def _look(
         yield from _look_at_lateness(sample, former, is_strained=is_strained)
     if (waited_us := _waited_us(sample, former)) - sample.lag_us >= HUNG_WORKER_US:
         yield _describe_lateness(sample, waited_us)
+
+
+def _look_for_leader(
+    member: MemberHistory, sample: MemberSample, former: MemberSample | None
+) -> Iterator[Found]:
+    """A sample has the leader of its last moment. Of the first in a run only writes tell."""
+    if former is None or sample.leader_id or former.leader_id:
+        return
+    if sample.ended_ms in member.led or sample.writes:
+        yield NO_LEADER, "", "at times", 0
+    else:
+        yield NO_LEADER, "", "for five seconds or more", 1
 
 
 def _core_wait_us(sample: MemberSample) -> int:

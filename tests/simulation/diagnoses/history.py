@@ -125,6 +125,8 @@ class Member:
         self.figures: Any = Figures()
         self.faults: dict[str, float] = {}
         """The size of each that it has now."""
+        self.led_s: list[float] = []
+        """The moments at which it knew a leader."""
         self.term = self.leader_id = self.accepted = self.delayed = 0
         self.slept_s = self.cpu_s = self.core_wait_s = self.turned_s = self.late_s = 0.0
         self.hung_s = self.writing_s = self.throttled_s = 0.0
@@ -226,6 +228,8 @@ class Member:
         leader_id = history.leader_id if history.is_present(self.member_id) else 0
         if not UNHEARD & self.faults.keys() and history.leader_id:
             self.machine.alarms = Alarms(history.alarms.active)
+        if leader_id:
+            self.led_s.append(history.now_s)
         if (leader_id, history.term) != (self.leader_id, self.term):
             self.leader_id, self.term = leader_id, history.term
             self.figures.leader_changes += bool(leader_id)
