@@ -95,10 +95,11 @@ class Links:
 
     def _judge_trips(self, own_id: int, sample: MemberSample, peer: PeerSample) -> Cause | None:
         """None if they were fast, or waited for a member whose own samples tell of that."""
-        unusual_us = FACTOR * self._usual_us.get(frozenset((own_id, peer.member_id)), 0)
+        usual_us = self._usual_us.get(frozenset((own_id, peer.member_id)), 0)
+        unusual_us = FACTOR * usual_us
         is_slow = peer.mean_us >= max(SLOW_TRIP_US, unusual_us)
         has_peak = peer.longest_us >= max(STALLED_TRIP_US, unusual_us) or (
-            peer.longest_us >= LONG_TRIP_US
+            peer.longest_us >= usual_us + LONG_TRIP_US
             and all(p is peer or p.longest_us * FACTOR < peer.longest_us for p in sample.peers)
         )
         if not (is_slow or has_peak):

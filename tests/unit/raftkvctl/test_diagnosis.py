@@ -263,6 +263,18 @@ def test_a_former_leader_knows_what_is_usual_for_a_link() -> None:
     assert problem.title.startswith("the network between m2 and m1 was slow")
 
 
+@pytest.mark.parametrize("usual_us", [80_000, 180_000, 300_000, 600_000])
+def test_one_member_that_is_far_away_is_no_problem_until_packets_are_lost(usual_us: int) -> None:
+    members = cluster()
+    for sample in members[0].samples:
+        sample.peers[0] = PeerSample(2, usual_us, usual_us + 30_000)
+    assert find_problems(members) == []
+    members[0].samples[10].peers[0].longest_us = 2 * usual_us + 200_000
+    (problem,) = find_problems(members)
+    assert problem.title.startswith("the network between m1 and m2")
+    assert problem.ended_ms - problem.began_ms == STEP_MS
+
+
 def test_one_long_pause_is_no_bad_link() -> None:
     members = cluster()
     for sample in members[0].samples[4:21]:
