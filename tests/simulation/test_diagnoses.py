@@ -239,6 +239,16 @@ def test_a_link_that_flaps(seed: int, tmp_path: Path) -> None:
     case.check_nothing_is_invented()
 
 
+@pytest.mark.parametrize("began_s", range(30, 35))
+def test_a_leader_whose_connections_time_out_was_not_reached(began_s: int, tmp_path: Path) -> None:
+    faults = [Fault("swallowed", 1, began_s, began_s + 10)]
+    case = Case(History(random.Random(0), 3, faults, tmp_path), 70)
+    case.check_nothing_is_invented()
+    unreached = [one for one in case.problems if one.cause is causes.UNREACHABLE]
+    assert {one.member for one in unreached} == {"m1", "m2", "m3"}
+    assert all(one.leader_changes for one in unreached)
+
+
 def test_a_clock_that_goes_back_in_an_absence_hides_no_restart(tmp_path: Path) -> None:
     faults = [Fault("down", 1, 57, 97), Fault("clock", 1, 89, 999, -3600)]
     case = Case(History(random.Random(0), 1, faults, tmp_path), 160)

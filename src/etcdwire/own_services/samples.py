@@ -11,6 +11,8 @@ from etcdwire.protobuf import Message, of
 SAMPLES_PATH: Final = b"/raftkv.Usage/Samples"
 SAMPLE_VERSION: Final = 4
 """Versions 1 to 3 end with fields 25, 35 and 36. They are read as they are, and vouch for no later one."""
+TIMED_OUT: Final = "the connection timed out"
+"""The trouble with a peer whose connection took no bytes for the ten seconds before."""
 
 
 @changeable

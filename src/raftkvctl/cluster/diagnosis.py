@@ -12,7 +12,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import MemberSample
+from etcdwire.own_services.samples import TIMED_OUT, MemberSample
 from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
 from raftkvctl.cluster.causes import (
     BEHIND,
@@ -562,7 +562,9 @@ def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
 def list_affected(problem: Problem, members: Iterable[MemberHistory]) -> Iterator[MemberSample]:
     """The samples of all members while it lasted, and shortly after."""
     # Silence shows only once it fills an interval: the election that it caused is over by then.
-    is_seen_late = problem.cause is NO_LEADER or problem.evidence.startswith(NO_HEARTBEAT)
+    is_seen_late = problem.cause is NO_LEADER or problem.evidence.startswith(
+        (NO_HEARTBEAT, TIMED_OUT)
+    )
     began_ms = problem.began_ms - (GAP_MS if is_seen_late else 0)
     for member in members:
         first = bisect_right(member.samples, began_ms, key=_ENDED)

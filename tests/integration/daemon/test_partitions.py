@@ -67,6 +67,7 @@ def test_members_connect_anew_after_a_long_partition(tmp_path: Path, network: li
         given_up, established = count("cannot reach peer"), count("established connection")
         subprocess.run([*network, "ip", "link", "set", "lo", "down"], check=True)
         wait_for_more("cannot reach peer", given_up)
+        assert not any(count(": \n")), "each attempt has its reason"
         subprocess.run([*network, "ip", "link", "set", "lo", "up"], check=True)
         wait_for_more("established connection", established)
     finally:

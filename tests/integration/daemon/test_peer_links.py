@@ -91,6 +91,22 @@ def test_a_peer_that_hangs_up_is_in_trouble() -> None:
     assert asyncio.run(find_trouble_after_hang_up()).endswith("it gave no answer")
 
 
+def count_timeouts(error: Exception | None) -> int:
+    """After a connection that stood has ended so."""
+    host = host_with(lambda: None)
+    loop = Mock(create_task=lambda attempt: attempt.close())
+    link = PeerLink(host, MemberId(2), ("http://127.0.0.1:1",), None, loop)
+    link.connection_made(Mock())
+    link.data_received(b'{"ok": true, "level": 2}\n')
+    link.connection_lost(error)
+    return host.figures.peer(2).timeouts
+
+
+def test_a_connection_that_took_no_bytes_is_counted() -> None:
+    errors = TimeoutError(), ConnectionResetError(), None
+    assert [count_timeouts(one) for one in errors] == [1, 0, 0]
+
+
 async def list_told_to_refused(request: bytes) -> list[bytes]:
     """What a caller gets whose certificate is refused, and whose request TLS hands on even so."""
     host = Mock(cluster_id=1, member_id=1, membership=Membership(), find_removal=lambda _: "")

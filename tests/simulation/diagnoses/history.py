@@ -59,7 +59,7 @@ ALARMS = {
     "taken over": (STOP_MARK << 48, AlarmType.CORRUPT),
 }
 STILL = {"down", "frozen", "asleep", "removed"}
-UNHEARD = {"cut", "refused"}
+UNHEARD = {"cut", "swallowed", "refused"}
 """The others turn the certificate of a refused member away, while their own connections stand."""
 
 
@@ -294,11 +294,13 @@ class History:
                 for alarms in (self.alarms, *(one.machine.alarms for one in told)):
                     (alarms.activate if is_on else alarms.deactivate)(*alarm)
         for member_id, member in list(self.members.items()):
-            was_refused = "refused" in member.faults
+            was_refused, was_swallowed = (one in member.faults for one in ("refused", "swallowed"))
             member.faults = {one.kind: one.size_s for one in active if one.member == member_id}
             if was_refused and "refused" not in member.faults:
                 for other in self.members.values():
                     other.accept(member_id)
+            if was_swallowed and "swallowed" not in member.faults:
+                self._time_out(member)
             if "removed" in member.faults:
                 self.members.pop(member_id).stop()
             elif not (STILL | UNHEARD) & member.faults.keys():
@@ -311,6 +313,14 @@ class History:
         for member in self.members.values():
             if leader is not None and member is not leader and self.now_s > 5:
                 self._beat(leader, member)
+
+    def _time_out(self, member: Member) -> None:
+        """The kernels give up the connections of a member just when new ones can be made."""
+        self._beats[member.member_id].clear()
+        for other in (one for one in self.members.values() if one is not member):
+            for own, to in ((member, other), (other, member)):
+                own.figures.peer(to.member_id).timeouts += 1
+                own.accept(to.member_id)
 
     def _elect(self) -> None:
         present = [one for one in self.members if self.is_present(one)]
@@ -336,7 +346,7 @@ class History:
             beats.append((self.now_s, int(self.now_s)))
         if "refused" in faults:
             beats.clear()
-        if {*STILL, "cut"} & faults.keys() or not other.turns:
+        if {*STILL, "cut", "swallowed"} & faults.keys() or not other.turns:
             return
         trip_s = faults.get("slow link", 0.001) + other.late_s + 0.08 * ("throttled" in faults)
         while beats and beats[0][0] + trip_s < self.now_s + STEP_S:

@@ -145,6 +145,8 @@ class PeerFigures:
     sent_bytes: int = 0
     received_bytes: int = 0
     send_failures: int = 0
+    timeouts: int = 0
+    """Connections that the kernel gave up, as they took no bytes."""
     beat_sent_at: float = 0.0
     """When the heartbeat that is still unanswered left; 0 when none is."""
     last_round: int = 0

@@ -203,7 +203,8 @@ class PeerLink(asyncio.Protocol):
             )
         except (OSError, ValueError, asyncio.TimeoutError) as error:
             # ValueError: no resolver is asked for a name such as 10.0.0..2.
-            self._say(f"cannot reach peer {self._member_id:x} at {url.geturl()}: {error}")
+            reason = str(error) or "timed out"
+            self._say(f"cannot reach peer {self._member_id:x} at {url.geturl()}: {reason}")
             if self._is_broken and is_refusal(error):
                 self._host.peer_refuses(self._member_id)
             self._is_broken = False
@@ -316,6 +317,7 @@ class PeerLink(asyncio.Protocol):
         if was_accepted and not self._is_closed:
             self._attempt -= 1  # the peer answered there: its other addresses may be dead
             self._is_broken = True
+            self._figures.timeouts += isinstance(exc, TimeoutError)
             self._host.peer_lost(self._member_id)
         self._retry()
 

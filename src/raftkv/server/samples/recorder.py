@@ -17,7 +17,13 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from etcdwire.messages import AlarmType
-from etcdwire.own_services.samples import SAMPLE_VERSION, MemberSample, MethodSample, PeerSample
+from etcdwire.own_services.samples import (
+    SAMPLE_VERSION,
+    TIMED_OUT,
+    MemberSample,
+    MethodSample,
+    PeerSample,
+)
 from etcdwire.own_services.standby import is_stop_mark
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
@@ -285,6 +291,8 @@ class Recorder:
             trips = counts.trips.get(member_id, 0) - former.trips.get(member_id, 0)
             trips_s = counts.trips_s.get(member_id, 0) - former.trips_s.get(member_id, 0)
             trouble = shorten_trouble(troubles.get(member_id, ""))
+            if counts.timeouts.get(member_id, 0) > former.timeouts.get(member_id, 0):
+                trouble = trouble or TIMED_OUT  # the next connection may stand at once
             mean_us = int(trips_s / trips * 1e6) if trips else 0
             longest_us = _take_peak_us(peer.round_trip) if peer is not None else 0
             found.append(PeerSample(member_id, mean_us, longest_us, trouble))
@@ -329,6 +337,7 @@ class _Counts:
         self.sync_s = figures.log_sync.total
         self.trips = {one: peer.round_trip.count for one, peer in figures.peers.items()}
         self.trips_s = {one: peer.round_trip.total for one, peer in figures.peers.items()}
+        self.timeouts = {one: peer.timeouts for one, peer in figures.peers.items()}
         self.cpu_s = time.process_time()
         self.received_bytes = figures.received_bytes
         self.sent_bytes = figures.sent_bytes
