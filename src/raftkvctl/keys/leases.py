@@ -9,13 +9,14 @@ import time
 from etcdwire import messages as m
 from etcdwire.errors import Code
 from etcdwire.protobuf import Message, encode
-from kvclient import KvClientError, RequestError
+from kvclient import Client, RequestError, Unavailable
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
 from raftkvctl.options import Options, UsageError, connect
 
 _LEASE = "/etcdserverpb.Lease/"
 EXIT_LOST = 2
+RETRY_S = 0.5
 
 
 def add_commands(
@@ -179,17 +180,33 @@ def _list(options: Options, arguments: argparse.Namespace) -> int:
     return 0
 
 
+def _renew(client: Client, lease_id: int, until_s: float) -> m.LeaseKeepAliveResponse:
+    """Ask until a time of the monotonic clock, and at least once. A lease that is gone has no TTL."""
+    request = m.LeaseKeepAliveRequest(lease_id)
+    while True:
+        try:
+            return client.call(_path("LeaseKeepAlive"), request, m.LeaseKeepAliveResponse)
+        except RequestError as error:
+            if error.code != Code.NOT_FOUND:
+                raise
+            return m.LeaseKeepAliveResponse()
+        except Unavailable:
+            if time.monotonic() >= until_s:
+                raise
+            time.sleep(RETRY_S)
+
+
 def _keep_alive(options: Options, arguments: argparse.Namespace) -> int:
     lease_id = _id(arguments.lease)
+    until_s = 0.0
     with connect(options) as client:
         while True:
             try:
-                request = m.LeaseKeepAliveRequest(lease_id)
-                answer = client.call(_path("LeaseKeepAlive"), request, m.LeaseKeepAliveResponse)
-            except KvClientError as error:
-                if isinstance(error, RequestError) and error.code != Code.NOT_FOUND:
-                    raise
-                answer = m.LeaseKeepAliveResponse()
+                answer = _renew(client, lease_id, until_s)
+            except Unavailable as error:  # the lease may well be alive
+                print(f"Error: {error.message}", file=sys.stderr)
+                return EXIT_LOST
+            until_s = time.monotonic() + answer.TTL
             if not answer.TTL:
                 if arguments.once:
                     print("Error: etcdserver: requested lease not found", file=sys.stderr)

@@ -342,3 +342,25 @@ def test_a_member_is_added_in_the_role_that_was_asked_for(
             env=environment(alone.endpoints[0]), capture_output=True, text=True, check=True,
         )  # fmt: skip
     assert f" added{role}to cluster " in done.stdout
+
+
+def test_keep_alive_takes_no_outage_for_the_end_of_a_lease(
+    tmp_path: Path, running: list[Running]
+) -> None:
+    with Cluster("raftkv", tmp_path) as alone:
+        env, (member,) = environment(alone.endpoints[0]), alone.members
+        with alone.client() as client:
+            long, short = (f"{client.lease_grant(ttl_s).lease_id:016x}" for ttl_s in (18, 8))
+        words = "--command-timeout=1s", "lease", "keep-alive"
+        kept, given_up = (start(running, env, *words, one) for one in (long, short))
+        renewed = f"lease {long} keepalived with TTL(18)"
+        kept.shows(renewed)
+        given_up.shows(f"lease {short} keepalived with TTL(8)")
+        member.stop()
+        once = start(running, env, *words, "--once", long)
+        for one in (once, given_up):
+            assert one.process.wait(20) == one.end() == 2
+            assert one.lines[-1].startswith("Error: cannot connect")
+        member.start()
+        before = kept.lines.count(renewed)
+        wait_for(lambda: kept.lines.count(renewed) > before, 30, f"a renewal in {kept.lines}")
