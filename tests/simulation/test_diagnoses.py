@@ -247,6 +247,7 @@ def test_a_leader_whose_connections_time_out_was_not_reached(began_s: int, tmp_p
     unreached = [one for one in case.problems if one.cause is causes.UNREACHABLE]
     assert {one.member for one in unreached} == {"m1", "m2", "m3"}
     assert all(one.leader_changes for one in unreached)
+    assert all(case.find_span(one)[0] <= began_s + 0.5 for one in unreached)
 
 
 def test_a_clock_that_goes_back_in_an_absence_hides_no_restart(tmp_path: Path) -> None:

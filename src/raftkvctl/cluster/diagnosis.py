@@ -87,6 +87,8 @@ GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
 INTERVAL_MS: Final = 6000
 """A member that is not late takes a sample within so long."""
+TIMEOUT_MS: Final = 10_000
+"""So long a connection has taken no bytes when it times out."""
 LOST_MS: Final = 4000
 """A gap in which a sample is missing."""
 DAY_MS: Final = 86_400_000
@@ -324,6 +326,8 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
                 began_ms = min(began_ms, former.ended_ms)
             if cause is UNCLEAR:  # a worker reports a pause when that is over
                 began_ms = min(began_ms, sample.ended_ms - _waited_us(sample, former) // 1000)
+            if evidence == TIMED_OUT:
+                began_ms -= TIMEOUT_MS
             problem = open_ones.get((cause, other))
             if problem is None or began_ms - problem.ended_ms > GAP_MS:
                 problem = Problem(cause, member.name, other, began_ms, 0, evidence, worst)
@@ -562,9 +566,7 @@ def _reads_in_bulk(sample: MemberSample, seconds: float) -> bool:
 def list_affected(problem: Problem, members: Iterable[MemberHistory]) -> Iterator[MemberSample]:
     """The samples of all members while it lasted, and shortly after."""
     # Silence shows only once it fills an interval: the election that it caused is over by then.
-    is_seen_late = problem.cause is NO_LEADER or problem.evidence.startswith(
-        (NO_HEARTBEAT, TIMED_OUT)
-    )
+    is_seen_late = problem.cause is NO_LEADER or problem.evidence.startswith(NO_HEARTBEAT)
     began_ms = problem.began_ms - (GAP_MS if is_seen_late else 0)
     for member in members:
         first = bisect_right(member.samples, began_ms, key=_ENDED)
