@@ -17,6 +17,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.changes.rows import Row, revision_of, rows_of
 from etcdwire.changes.segments import SegmentBuilder, make_link, name_segment
+from kvclient.archive.folder import list_spans
 from raftkv.bbolt.reader import Database
 from raftkv.bbolt.writer import write_database
 from raftkv.snapshot import etcd_form as form
@@ -96,6 +97,9 @@ def test_verify_foretells_the_replay(
         if code:
             assert "another revision" not in said or any(other != rows for other in archived)
             continue
+        if revision > max(span.last for span in list_spans(folder)):
+            warning, _, said = said.partition("\n")
+            assert "no change was taken from it" in warning
         assert verified.err == said
         if said:
             assert "could not be checked" in said
