@@ -44,8 +44,12 @@ def measure_pair(found: dict[str, list[Round]]) -> None:
 
 
 def describe_change(rounds: list[Round], figure: str) -> str:
-    """A figure without the log, and by how much the log changes it."""
-    changes = [100 * (on[figure] / off[figure] - 1) for off, on in rounds]
+    """A figure without the log, and by how much the log changes it.
+
+    The rounds of one pair are not independent, so the error is that of the pairs' means.
+    """
+    each = [100 * (on[figure] / off[figure] - 1) for off, on in rounds]
+    changes = [statistics.mean(each[at : at + ROUNDS]) for at in range(0, len(each), ROUNDS)]
     error = statistics.stdev(changes) / len(changes) ** 0.5
     without = statistics.median(off[figure] for off, _ in rounds)
     return f"{without:,.0f} | {statistics.mean(changes):+.1f} ± {error:.1f} %"
@@ -55,11 +59,11 @@ def main() -> None:
     """Measure, and write the table."""
     parser = argparse.ArgumentParser(prog="./run bench audit", description=__doc__)
     parser.add_argument(
-        "--pairs", type=int, default=4, help="of clusters; each takes a minute or two"
+        "--pairs", type=int, default=8, help="of clusters; each takes a minute or two"
     )
     pairs = parser.parse_args().pairs
-    if pairs < 1:
-        parser.error("--pairs: one at least")
+    if pairs < 2:
+        parser.error(f"--pairs {pairs}: it takes two to estimate an error")
     found: dict[str, list[Round]] = {load: [] for load in LOADS}
     for number in range(pairs):
         print(f"pair {number + 1} of {pairs}", file=sys.stderr)
@@ -67,8 +71,8 @@ def main() -> None:
     lines = [
         "# The cost of the audit log",
         "",
-        f"`./run bench audit`: three members, {pairs * ROUNDS} alternated rounds.",
-        "Changes are means with their standard errors.",
+        f"`./run bench audit`: {pairs} pairs of three-member clusters, {ROUNDS} alternated rounds each.",
+        "Changes are means of the pairs, with their standard errors.",
         "A load of 8x8 has 8 connections with 8 requests under way on each.",
         f"{describe_run()}.",
         "",
