@@ -25,6 +25,7 @@ from etcdwire.own_services.standby import UNKNOWN_TTL_S
 from kvclient.archive import ArchiveError, chain, collector, folder
 from kvclient.archive.collector import SILENT_S, Collector, Look
 from kvclient.archive.folder import History
+from kvclient.archive.passes import Passes
 from raftkvctl.past.archived import Continuation
 
 SEEDS = 400 if os.environ.get("RAFTKV_LONG") else 60
@@ -406,8 +407,8 @@ def trust_a_guess(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def trust_the_first_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     """A calendar that was ahead counts, although it came to the same time again."""
-    real = History._find_passes
-    monkeypatch.setattr(History, "_find_passes", lambda one, second: real(one, second)[:1])
+    real = Passes.found
+    monkeypatch.setattr(Passes, "found", property(lambda one: real.__get__(one)[:1]))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
-from typing import IO, Final, NamedTuple
+from typing import IO, Final
 
 from etcdwire.changes.rows import Row, change_of, revision_of
 from etcdwire.changes.segments import (
@@ -30,8 +30,8 @@ from etcdwire.changes.segments import (
     parse_name,
 )
 from kvclient.archive.chain import find_chain, find_end
-from kvclient.archive.collector import SILENT_S
 from kvclient.archive.errors import ArchiveError
+from kvclient.archive.passes import Pass, Passes
 from kvclient.archive.times import format_time
 
 _PARTIAL: Final = ".part"
@@ -43,13 +43,6 @@ _FOREIGN: Final = (
     "has another revision {} than what comes before it: a cluster was restored or rebuilt, and one "
     "archive has its history from before and after"
 )
-
-
-class _Pass(NamedTuple):
-    """The last revision before a time, and the changes that came next; none at the archive's end."""
-
-    revision: int
-    after: Moment | None
 
 
 def write_segment(folder: Path, name: str, data: bytes) -> None:
@@ -279,16 +272,10 @@ class History:
         """
         asked = format_time(second)
         passes = self._find_passes(second)
-        while self._avoid_late(second, passes):
+        while self._avoid_late(second, passes.found):
             passes = self._find_passes(second)
-        # A calendar that was set back had most likely jumped ahead before: that pass says nothing.
-        if any(one.after and not one.after.is_late for one in passes[:-1]):
-            revisions = " and at ".join(f"revision {one.revision}" for one in passes)
-            raise ArchiveError(
-                f"{asked}: the archiver's clock was set back, so that it came to this time at "
-                f"{revisions}: name a revision"
-            )
-        revision, after = passes[-1] if passes else (0, None)
+        passes.demand_one()
+        revision, after = passes.found[-1] if passes.found else (0, None)
         # Others may have been made within the second of the last one.
         if not self._chain or (revision and after is None):
             if self._chain and not self._has_gap:
@@ -316,7 +303,7 @@ class History:
                 self._demand_continued(earlier, later)
         return revision
 
-    def _avoid_late(self, second: int, passes: list[_Pass]) -> bool:
+    def _avoid_late(self, second: int, passes: list[Pass]) -> bool:
         """Go on without the segment that was late at a second, if the others reach as far.
 
         An archiver that was held up writes at once all that another one has archived in time.
@@ -345,32 +332,20 @@ class History:
         path = self._path(Span(segment.header.first, segment.header.last))
         return ArchiveError(self.describe_end(end, f"{path} {_FOREIGN.format(end)}"))
 
-    def _find_passes(self, second: int) -> list[_Pass]:
-        """Where the archiver's calendar came to a second: more than once if it was set back."""
-        passes: list[_Pass] = []
-        before = 0  # the last revision, as long as the calendar is before that second
-        end = peak = 0
+    def _find_passes(self, second: int) -> Passes:
+        """Only segments in which the calendar may come to a second are read."""
+        passes = Passes(second)
         for span in self._chain:
             header = self._headers[span]
             moments: Iterable[Moment] = (Moment(header.last_second, span.last),)
-            if header.last_second >= second and (before or header.first_second < second):
+            if header.last_second >= second and (passes.before or header.first_second < second):
                 segment = self._read(span)
                 if segment is None:
                     return self._find_passes(second)
                 moments = segment.moments
             for moment in moments:
-                if moment.revision <= end:
-                    continue
-                # Archivers that take turns may differ a little.
-                if moment.second < second and (
-                    before or not end or moment.second < peak - SILENT_S
-                ):
-                    before = moment.revision
-                elif before:
-                    passes.append(_Pass(before, moment))
-                    before = 0
-                end, peak = moment.revision, max(peak, moment.second)
-        return [*passes, _Pass(before, None)] if before else passes
+                passes.take(moment)
+        return passes
 
     def _read(self, span: Span) -> Segment | None:
         """A segment of the chain; nothing if it is damaged: then the chain goes on without it."""

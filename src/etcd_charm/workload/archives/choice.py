@@ -19,7 +19,8 @@ from etcd_charm.cluster.interfaces.buckets import SNAPSHOT_PREFIX, is_dated
 from etcd_charm.cluster.interfaces.histories import list_shared, parse_history
 from etcdwire.changes.segments import Moment, Span
 from etcdwire.data_classes import frozen
-from kvclient.archive.collector import SILENT_S
+from kvclient.archive.errors import ArchiveError
+from kvclient.archive.passes import Passes
 from kvclient.archive.times import format_time
 
 SEE_RESTORABLE: Final = "see the result restorable of the action list-snapshots"
@@ -192,7 +193,7 @@ def list_candidates(continued: Sequence[Restorable], point: Point) -> list[Resto
 
 
 def demand_one_pass(moments: Iterable[Moment], second: int, revision: int) -> None:
-    """Refuse a time that the archiver's clock had twice, by the rule of `History.find_revision`.
+    """Refuse a time that the archiver's clock had twice.
 
     Args:
         moments: of the changes in their order; only as many are taken as are needed.
@@ -202,24 +203,12 @@ def demand_one_pass(moments: Iterable[Moment], second: int, revision: int) -> No
     Raises:
         NeedsOperator: names the revisions of both.
     """
-    passes: list[int] = []
-    is_before, peak = True, 0
+    passes = Passes(second, revision)
     for moment in moments:
-        if moment.revision <= revision:
-            continue
-        if is_before and moment.second >= second:
-            if moment.is_late and not passes:  # the replay takes no such pass
-                return
-            passes.append(revision)
-            is_before = False
-        elif moment.second < min(second, peak - SILENT_S):
-            is_before = True
-        revision, peak = moment.revision, max(peak, moment.second)
-        if len(passes) > 1 or peak > second + SET_BACK_S:
+        passes.take(moment)
+        if len(passes.completed) > 1 or passes.peak_second > second + SET_BACK_S:
             break
-    if passes and (is_before or len(passes) > 1):
-        raise NeedsOperator(
-            f"{format_time(second)}: the archiver's clock was set back, so that it came to this time "
-            f"at revision {passes[0]} and at revision {revision if is_before else passes[1]}: "
-            "name a revision"
-        )
+    try:
+        passes.demand_one()
+    except ArchiveError as error:
+        raise NeedsOperator(str(error)) from None
