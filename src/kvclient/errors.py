@@ -85,4 +85,8 @@ RETRYABLE_CODES = frozenset({Code.UNAVAILABLE})
 
 def is_compacted(error: KvClientError) -> bool:
     """Whether a request failed because its revision is compacted."""
-    return isinstance(error, RequestError) and "compacted" in error.message
+    return (
+        isinstance(error, RequestError)
+        and error.code == Code.OUT_OF_RANGE
+        and "compacted" in error.message
+    )
