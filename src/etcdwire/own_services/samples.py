@@ -11,8 +11,11 @@ from etcdwire.protobuf import Message, of
 SAMPLES_PATH: Final = b"/raftkv.Usage/Samples"
 SAMPLE_VERSION: Final = 4
 """Versions 1 to 3 end with fields 25, 35 and 36. They are read as they are, and vouch for no later one."""
+UNACKNOWLEDGED_MS: Final = 10_000
+"""The kernel gives a peer's connection up that takes no bytes for so long. TCP alone waits
+twice as long before each attempt, up to two minutes: a partition would last for as much longer."""
 TIMED_OUT: Final = "the connection timed out"
-"""The trouble with a peer whose connection took no bytes for the ten seconds before."""
+"""The trouble with a peer whose connection took no bytes for ``UNACKNOWLEDGED_MS``."""
 
 
 @changeable

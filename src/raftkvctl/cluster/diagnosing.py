@@ -292,7 +292,7 @@ def _as_json(problem: Problem) -> dict[str, Any]:
         "member": problem.member,
         "other": problem.other,
         "what": problem.title,
-        "evidence": problem.evidence,
+        "evidence": problem.seen,
         "leader_changed": bool(problem.leader_changes),
         "failed_writes": problem.failed,
         "remedy": problem.remedy,

@@ -12,7 +12,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.messages import ResponseHeader
-from etcdwire.own_services.samples import TIMED_OUT, MemberSample
+from etcdwire.own_services.samples import TIMED_OUT, UNACKNOWLEDGED_MS, MemberSample
 from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
 from raftkvctl.cluster.causes import (
     BEHIND,
@@ -87,15 +87,12 @@ GAP_MS: Final = 15_000
 """What comes again after a shorter pause is the same problem."""
 INTERVAL_MS: Final = 6000
 """A member that is not late takes a sample within so long."""
-TIMEOUT_MS: Final = 10_000
-"""So long a connection has taken no bytes when it times out."""
 LOST_MS: Final = 4000
 """A gap in which a sample is missing."""
 DAY_MS: Final = 86_400_000
 """A sample takes the place of the one that was so much earlier."""
 _ENDED: Final = attrgetter("ended_ms")
 _ALARM: Final = re.compile(r"memberID:(\d+) alarm:(NOSPACE|CORRUPT)")
-_LAST: Final = "; most recently: "
 UNKNOWN_ABSENCE: Final = "no sample is left of when it stopped"
 
 
@@ -113,6 +110,14 @@ class Problem:
     """How bad the evidence is; it is of the worst interval."""
     leader_changes: int = 0
     failed: int = 0
+    last_reason: str = ""
+    """For causes where no reason is worse than another: ``evidence`` is the first one."""
+
+    @property
+    def seen(self) -> str:
+        """The evidence, and the last reason if that is another."""
+        is_other = self.last_reason not in ("", self.evidence)
+        return f"{self.evidence}; most recently: {self.last_reason}" if is_other else self.evidence
 
     @property
     def rank(self) -> int:
@@ -327,7 +332,7 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
             if cause is UNCLEAR:  # a worker reports a pause when that is over
                 began_ms = min(began_ms, sample.ended_ms - _waited_us(sample, former) // 1000)
             if evidence == TIMED_OUT:
-                began_ms -= TIMEOUT_MS
+                began_ms -= UNACKNOWLEDGED_MS
             problem = open_ones.get((cause, other))
             if problem is None or began_ms - problem.ended_ms > GAP_MS:
                 problem = Problem(cause, member.name, other, began_ms, 0, evidence, worst)
@@ -336,9 +341,8 @@ def _join(member: MemberHistory, links: Links) -> list[Problem]:
             problem.began_ms, problem.ended_ms = min(problem.began_ms, began_ms), sample.ended_ms
             if worst > problem.worst:
                 problem.worst, problem.evidence = worst, evidence
-            elif cause in (CERTIFICATE, UNREACHABLE, REMOVED):  # no reason is worse than another
-                first = problem.evidence.partition(_LAST)[0]
-                problem.evidence = first if evidence == first else first + _LAST + evidence
+            if cause in (CERTIFICATE, UNREACHABLE, REMOVED):
+                problem.last_reason = evidence
         former = sample
     return _join_doubts(found)
 
@@ -593,7 +597,7 @@ def describe(problem: Problem, clock: Callable[[int], str]) -> list[str]:
         effects.append(f"{problem.failed} writes failed")
     lines = [
         f"{clock(problem.began_ms)} to {clock(problem.ended_ms)}: {title}.",
-        f"    Seen: {problem.evidence}.",
+        f"    Seen: {problem.seen}.",
     ]
     if effects:
         lines.append(f"    Meanwhile {' and '.join(effects)}.")

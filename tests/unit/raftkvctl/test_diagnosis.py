@@ -400,10 +400,10 @@ def test_a_refusal_of_answers_is_no_slow_link_in_the_first_format() -> None:
 def test_a_reason_that_changes_is_told() -> None:
     members = cluster(peers=[PeerSample(2, trouble="refused")])
     members[0].samples[11].peers = [PeerSample(2, trouble="does not answer")]
-    assert find_problems(members)[0].evidence == "refused"
+    assert find_problems(members)[0].seen == "refused"
     members[0].samples[13].peers = [PeerSample(2, trouble="cluster ID mismatch")]
     (problem,) = find_problems(members)
-    assert problem.evidence == "refused; most recently: cluster ID mismatch"
+    assert problem.seen == "refused; most recently: cluster ID mismatch"
 
 
 def test_effects_are_those_of_all_members() -> None:

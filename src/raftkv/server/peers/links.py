@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, cast
 from urllib.parse import urlsplit
 
+from etcdwire.own_services.samples import UNACKNOWLEDGED_MS
 from raftkv.api.measures.figures import Figures
 from raftkv.backend.pages import FORM
 from raftkv.raft.messages import Append, Commit, Heartbeat, Message
@@ -41,9 +42,6 @@ RECONNECT_MAX_S: Final = 1.0
 CONNECT_TIMEOUT_S: Final = 3.0
 INTRODUCTION_TIMEOUT_S: Final = 10.0
 """Callers that never say who they are would use up the descriptors that members need."""
-UNACKNOWLEDGED_MS: Final = 10_000
-"""The kernel gives a connection up that takes no bytes for so long. TCP alone waits twice as long
-before each attempt, up to two minutes: a partition would last for as much longer."""
 UNSENT_BYTES_MAX: Final = 64 << 20
 """Beyond it messages to a peer that does not read are dropped: Raft sends them again."""
 _LOG: Final = logging.getLogger("raftkv.peers")
