@@ -135,20 +135,25 @@ def test_it_compacts_although_the_primary_does_so_within_each_look(
         assert copies_of(standby) == 1
 
 
+def migrate(primary: Cluster, folder: Path, *forms: bytes) -> None:
+    """Write the v2 key ``k`` with each form, and let ``etcdctl migrate`` move it to v3."""
+    member = primary.members[0]
+    for form in forms:
+        url = f"{member.client_url}/v2/keys/k"
+        urllib.request.urlopen(urllib.request.Request(url, form, method="PUT")).close()
+    member.stop()
+    migration = ["etcdctl", "migrate", "--data-dir", str(folder / member.name)]
+    subprocess.run(migration, check=True, capture_output=True)
+    primary.start_members()
+
+
 @pytest.mark.parametrize("migrations_count", [1, 2])
 def test_keys_that_were_migrated_from_v2_are_no_other_history(
     engine: str, migrations_count: int, tmp_path: Path
 ) -> None:
     with Cluster(engine, tmp_path) as primary, primary.client() as source:
-        member = primary.members[0]
         for _ in range(migrations_count):
-            for form in (b"value=1", b"value=2&prevValue=1"):
-                url = f"{member.client_url}/v2/keys/k"
-                urllib.request.urlopen(urllib.request.Request(url, form, method="PUT")).close()
-            member.stop()
-            migration = ["etcdctl", "migrate", "--data-dir", str(tmp_path / member.name)]
-            subprocess.run(migration, check=True, capture_output=True)
-            primary.start_members()
+            migrate(primary, tmp_path, b"value=1", b"value=2&prevValue=1")
         with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
             wait_equal(client, source)
             wait_for(lambda: not standby_command(standby, "promote"), 20, "it takes over")
@@ -160,15 +165,9 @@ def test_a_key_whose_history_a_migration_overwrote_has_the_version_of_its_last_r
     engine: str, tmp_path: Path
 ) -> None:
     with Cluster(engine, tmp_path) as primary, primary.client() as source:
-        member = primary.members[0]
-        url = f"{member.client_url}/v2/keys/k"
-        urllib.request.urlopen(urllib.request.Request(url, b"value=1", method="PUT")).close()
         for _ in range(10):
             source.put("a", "1")
-        member.stop()
-        migration = ["etcdctl", "migrate", "--data-dir", str(tmp_path / member.name)]
-        subprocess.run(migration, check=True, capture_output=True)
-        primary.start_members()
+        migrate(primary, tmp_path, b"value=1")
         with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
             wait_equal(client, source)
             is_tenth = m.TxnRequest([m.Compare(key=b"a", version=10)])
