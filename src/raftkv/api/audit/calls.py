@@ -148,7 +148,11 @@ class _AuditedCall(AuditedRequest):
     def begin(self, length: int) -> BodyWriter | None:
         """See ``Call``."""
         body = self.call.begin(length)
-        return None if body is None else _AuditedBody(self, body)
+        if body is None:  # what repeats a call wraps this one, so it was refused
+            self.error = "the answer was too large"
+            self.end()
+            return None
+        return _AuditedBody(self, body)
 
     def ok(self, body: bytes) -> None:
         """Answer."""

@@ -14,6 +14,8 @@ from etcdwire.errors import AUTH_OLD_REVISION, ApiError
 from etcdwire.protobuf import Message, decode, encode
 from raftkv.api import limits
 from raftkv.api.access import Caller
+from raftkv.api.audit.calls import audit
+from raftkv.api.audit.lines import NO_SENDER
 from raftkv.api.services import RANGE_PATH
 from raftkv.api.v3 import large_ranges
 from raftkv.api.v3.large_ranges import RangeStream
@@ -21,6 +23,7 @@ from raftkv.server.protocols.grpc_calls import UnaryCall
 from raftkv.store.range_walk import RangeWalk
 from raftkv.store.txn import apply_txn
 from tests.kit.one_member import Answer, OneMember, Stream
+from tests.unit.raftkv.api.test_audit_lines import Sink
 
 KEYS = 12_000
 
@@ -92,13 +95,18 @@ def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() ->
         streams={1: None},
     )
     carrier = Mock(session=session, expired=set(), begun={})
+    member.audit = sink = Sink(reads=True)
+    request = m.RangeRequest(b"k", b"l")
     call = UnaryCall(carrier, 1, member.figures.methods[RANGE_PATH])
-    large_ranges.answer(member, 0, call, m.RangeRequest(b"k", b"l"))  # type: ignore[arg-type]
+    call = audit(member, call, RANGE_PATH, encode(request), NO_SENDER)
+    large_ranges.answer(member, 0, call, request)
     (walk,) = [one for one in gc.get_referrers(member.machine.kv) if isinstance(one, RangeWalk)]
     walk.size_bytes += 1 << 32  # as if the values were large
     member.deliver()
     assert b"larger than max" in ended[0]
     assert not member.machine.kv._held
+    (line,) = sink.lines()
+    assert (line["key"], line["keys"], line["result"]) == ("k", 0, "the answer was too large")
 
 
 def test_a_small_range_of_a_large_store_is_answered_at_once() -> None:
