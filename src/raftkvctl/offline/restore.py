@@ -37,7 +37,7 @@ from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkv.values import ClusterId, Member, MemberId
 from raftkvctl.offline.live_keys import count_live_keys
 from raftkvctl.offline.static_cluster import parse_static_cluster
-from raftkvctl.offline.whole_files import put_in_place
+from raftkvctl.offline.whole_files import making
 from raftkvctl.options import UsageError
 from raftkvctl.progress import Progress, with_progress
 
@@ -196,16 +196,12 @@ def replay(path: Path, target: Path, continuation: Continuation) -> None:
     """
     if target.exists():
         raise UsageError(f"{target} exists: name a file to make")
-    partial_file = target.with_name(f"{target.name}.part")
-    partial_file.unlink(missing_ok=True)
     try:
         check_hash(path)
-        write_replayed(path, partial_file, continuation)
-        put_in_place(partial_file, target)
+        with making(target) as partial_file:
+            write_replayed(path, partial_file, continuation)
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
-    finally:
-        partial_file.unlink(missing_ok=True)
 
 
 class _NoRows:

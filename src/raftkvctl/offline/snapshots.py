@@ -12,7 +12,7 @@ from etcdwire import messages as m
 from kvclient import Client, KvClientError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
-from raftkvctl.offline.whole_files import put_in_place
+from raftkvctl.offline.whole_files import making
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.past import archived
 from raftkvctl.progress import Progress
@@ -102,21 +102,20 @@ def _snapshot_save(options: Options, arguments: argparse.Namespace) -> int:
         not arguments.file.is_file() or arguments.file.parent == Path("/dev")
     ):
         raise UsageError(f"{arguments.file} is not a plain file: name the file to make")
-    partial = arguments.file.with_name(arguments.file.name + ".part")
     try:
-        partial.unlink(missing_ok=True)
-        with connect(options) as client, _make_private(partial) as file:
+        with (
+            making(arguments.file) as partial,
+            connect(options) as client,
+            _make_private(partial) as file,
+        ):
             path = b"/etcdserverpb.Maintenance/Status"
             version = client.call(path, m.StatusRequest(), m.StatusResponse).storageVersion
             _receive(client, file)
             file.flush()
             os.fsync(file.fileno())
-        put_in_place(partial, arguments.file)
     except KvClientError as error:
         print(f"Error: {error.message}", file=sys.stderr)
         return EXIT_INTERRUPTED
-    finally:
-        partial.unlink(missing_ok=True)
     print(f"Snapshot saved at {arguments.file}")
     if version:  # etcd 3.5 and older do not say
         print(f"Server version {version}")

@@ -2,13 +2,65 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import fcntl
+import os
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from raftkv.log.segment import sync_directory
 
 _NOT_POSSIBLE: Final = (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
+
+
+@contextlib.contextmanager
+def making(target: Path) -> Iterator[Path]:
+    """A free name at which to write and sync a file; it becomes the target unless the block fails.
+
+    One command at a time has that name: else one would put the other's half in place.
+
+    Raises:
+        OSError: another command has it; see also ``put_in_place``.
+    """
+    partial_file = target.with_name(f"{target.name}.part")
+    lock = target.with_name(f"{target.name}.part.lock")
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(_locked(lock))
+        except BlockingIOError:
+            raise OSError(
+                f"another command is writing {target}: wait, or name another file"
+            ) from None
+        except OSError:
+            pass  # such as a lock that another user's command left when it was killed
+        partial_file.unlink(missing_ok=True)
+        stack.callback(partial_file.unlink, missing_ok=True)
+        yield partial_file
+        put_in_place(partial_file, target)
+
+
+@contextlib.contextmanager
+def _locked(path: Path) -> Iterator[None]:
+    """Hold the lock of a file, and remove that file afterwards.
+
+    Raises:
+        BlockingIOError: another process holds it, or has just removed the file.
+    """
+    with os.fdopen(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_NOFOLLOW, 0o600), "wb") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not os.path.samestat(path.stat(), os.fstat(file.fileno())):
+                raise FileNotFoundError  # noqa: TRY301 - as if no other had taken its place
+        except (BlockingIOError, FileNotFoundError):
+            raise BlockingIOError from None
+        except OSError:
+            pass  # some file systems have no locks
+        try:
+            yield
+        finally:
+            path.unlink(missing_ok=True)
 
 
 def put_in_place(partial_file: Path, target: Path) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire import messages as m
 from raftkvctl.__main__ import run
 from tests.kit.strict_server import Line, StrictServer
 
@@ -19,6 +20,7 @@ def save(server: StrictServer, file: Path | str) -> int:
 def test_a_snapshot_is_for_its_owner_only(tmp_path: Path) -> None:
     file = tmp_path / "saved"
     (tmp_path / "saved.part").write_text("of a run that was killed")
+    (tmp_path / "saved.part.lock").touch()
     with StrictServer(Line.answer) as server:
         assert save(server, file) == 0
     assert file.stat().st_mode & 0o777 == 0o600
@@ -65,3 +67,22 @@ def test_a_name_that_is_no_file(file: str, capsys: pytest.CaptureFixture[str]) -
     with StrictServer(Line.answer) as server:
         assert save(server, file) == 128
     assert "is not a plain file: name the file to make" in capsys.readouterr().err
+
+
+def test_a_second_command_leaves_the_file_of_the_first_alone(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file, codes = tmp_path / "saved", []
+
+    def answer_after_another(line: Line, stream_id: int) -> None:
+        if not line.paths[stream_id].endswith(b"/Snapshot"):
+            line.answer(stream_id)
+            return
+        codes.append(save(other, file))
+        line.tell(stream_id, m.SnapshotResponse(blob=b"whole"))
+
+    with StrictServer(Line.answer) as other, StrictServer(answer_after_another) as server:
+        assert save(server, file) == 0
+    assert (codes, file.read_text()) == ([1], "whole")
+    assert f"another command is writing {file}" in capsys.readouterr().err
+    assert list(tmp_path.iterdir()) == [file]
