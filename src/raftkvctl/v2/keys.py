@@ -15,6 +15,7 @@ from raftkvctl.v2 import cluster as v2_cluster
 from raftkvctl.v2 import users as v2_users
 from raftkvctl.v2.errors import V2CommandError
 from raftkvctl.v2.requests import INDEX, keys, refuse
+from raftkvctl.v2.waiting import changes
 
 Command = Callable[[Options, argparse.Namespace], int]
 
@@ -220,20 +221,9 @@ def _remove(options: Options, key: str, query: dict[str, object]) -> int:
     return 0
 
 
-def _next_change(options: Options, key: str, index: int, *, recursive: bool) -> dict[str, Any]:
-    query: dict[str, object] = {"wait": "true"}
-    if recursive:
-        query["recursive"] = "true"
-    if index:
-        query["waitIndex"] = index + 1
-    return keys(options, "GET", key, query, timeout_s=0)
-
-
 def _watch(options: Options, arguments: argparse.Namespace) -> int:
-    key, index = _key(arguments), arguments.after_index
-    while True:
-        data = _next_change(options, key, index, recursive=arguments.recursive)
-        index = data["node"]["modifiedIndex"]
+    key = _key(arguments)
+    for data in changes(options, key, arguments.after_index, recursive=arguments.recursive):
         if data["node"].get("dir"):
             print(f"Ignored dir {data['node']['key']} change", file=sys.stderr)
             continue
@@ -241,25 +231,23 @@ def _watch(options: Options, arguments: argparse.Namespace) -> int:
             print(f"[{data['action']}] {data['node']['key']}", flush=True)
         _show(options, data, lambda: _print_value(data))  # noqa: B023 - used at once
         if not arguments.forever:
-            return 0
+            break
+    return 0
 
 
 def _exec_watch(options: Options, arguments: argparse.Namespace) -> int:
     words = [*arguments.words, *(arguments.exec or ())]
     if len(words) < 2:
         raise V2CommandError("key and command to exec required", 1)
-    key, index = words[0], arguments.after_index
-    while True:
-        data = _next_change(options, key, index, recursive=arguments.recursive)
+    for data in changes(options, words[0], arguments.after_index, recursive=arguments.recursive):
         node = data["node"]
-        index = node["modifiedIndex"]
         if node.get("dir"):
             print(f"Ignored dir {node['key']} change", file=sys.stderr)
             continue
         environment = {
             **os.environ,
             "ETCD_WATCH_ACTION": data["action"],
-            "ETCD_WATCH_MODIFIED_INDEX": str(index),
+            "ETCD_WATCH_MODIFIED_INDEX": str(node["modifiedIndex"]),
             "ETCD_WATCH_KEY": node["key"],
             "ETCD_WATCH_VALUE": node.get("value", ""),
         }
@@ -268,5 +256,8 @@ def _exec_watch(options: Options, arguments: argparse.Namespace) -> int:
             ended = run_program(words[1:], environment)
         except OSError as error:
             raise refuse(f"cannot run {words[1]}: {error.strerror}") from None
+        except ValueError:
+            raise refuse(f"cannot run {words[1]}: no variable can hold a null byte") from None
         if ended.signal:
             raise Interrupted(ended.signal)
+    return 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import socket
 import ssl
 from typing import Any, Final, NoReturn
 from urllib.parse import quote, urlencode
@@ -14,6 +15,10 @@ from kvclient.connections.http_pages import HttpConnection
 from kvclient.tls import is_permanent_tls_problem
 from raftkvctl.options import Options
 from raftkvctl.v2.errors import V2CommandError
+
+PROBE_AFTER_S: Final = 10
+"""Of silence in a wait: a machine that lost its power closes no connection."""
+PROBES_MAX: Final = 3
 
 
 class _Document(dict[str, Any]):
@@ -71,13 +76,15 @@ def request_one(
     content_type: str,
     timeout_s: float | None,
 ) -> tuple[int, Any]:
-    """Ask one endpoint.
+    """Ask one endpoint; with ``timeout_s`` 0 for a change, which may take for ever.
+
+    A wait that ends without a change returns only the index at which it began.
 
     Raises:
         OSError, http.client.HTTPException: it does not answer, and has changed nothing.
         V2CommandError: it answers with something else, or may have carried a write out.
     """
-    limit_s = options.timeout_s if timeout_s is None else timeout_s
+    limit_s, is_wait = timeout_s or options.timeout_s, timeout_s == 0
     connection = HttpConnection(endpoint, options.tls.context, limit_s or None)
     headers = {"Content-Type": content_type}
     if options.username:
@@ -86,10 +93,17 @@ def request_one(
     may_have_written = False
     try:
         connection.connect()
+        if is_wait:
+            _wait_while_alive(connection.sock)
         may_have_written = method != "GET"
         connection.request(method, path, body or None, headers)
         answer = connection.getresponse()
-        data = answer.read()
+        try:
+            data = answer.read()
+        except (OSError, http.client.HTTPException):
+            if not (is_wait and answer.status == 200 and answer.headers.get(INDEX)):
+                raise
+            data = b""
         found = json.loads(data, object_hook=_Document) if data.strip() else _Document()
         if not isinstance(found, _Document):
             raise ValueError  # noqa: TRY004, TRY301 - as what is no JSON at all
@@ -106,6 +120,18 @@ def request_one(
         raise V2CommandError(f"{endpoint} does not serve the v2 API (--enable-v2)", 1) from None
     finally:
         connection.close()
+
+
+def _wait_while_alive(sock: socket.socket) -> None:
+    """Replace the time limit with the kernel's probes."""
+    sock.settimeout(None)
+    if sock.family == socket.AF_UNIX:
+        return
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    if hasattr(socket, "TCP_KEEPIDLE"):  # not on macOS
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_AFTER_S)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_AFTER_S)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, PROBES_MAX)
 
 
 INDEX: Final = "X-Etcd-Index"

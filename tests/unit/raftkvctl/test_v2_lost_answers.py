@@ -20,6 +20,7 @@ class Member(BaseHTTPRequestHandler):
     def answer(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.asked.append(self.command)
+        self.server.paths.append(self.path)
         self.wfile.write(self.server.answers.pop(0))
 
     do_GET = do_PUT = do_POST = do_DELETE = answer  # noqa: N815 - the library's names
@@ -29,6 +30,7 @@ class Member(BaseHTTPRequestHandler):
 def member() -> Iterator[HTTPServer]:
     with HTTPServer(("127.0.0.1", 0), Member) as server:
         server.asked, server.url = [], f"http://127.0.0.1:{server.server_port}"
+        server.paths = []
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
         yield server
@@ -61,3 +63,59 @@ def test_a_write_passes_an_endpoint_that_takes_no_connection(member) -> None:
         deaf.bind(("127.0.0.1", 0))
         assert ask([f"http://127.0.0.1:{deaf.getsockname()[1]}", member.url], "set k v") == 0
     assert member.asked == ["PUT"]
+
+
+def whole(status: int, body: bytes) -> bytes:
+    return b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body)
+
+
+def change(value: bytes) -> bytes:
+    node = b'{"key": "/k", "value": "%s", "modifiedIndex": 50}' % value
+    return whole(200, b'{"action": "set", "node": %s}' % node)
+
+
+BROKEN = b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 41\r\nTransfer-Encoding: chunked\r\n\r\n"
+ENDED = BROKEN + b"0\r\n\r\n"
+OUTDATED = whole(400, b'{"errorCode": 401, "message": "outdated", "index": 2000}')
+WAIT = "/v2/keys/k?wait=true"
+
+
+@pytest.mark.parametrize("lost", [ENDED, BROKEN, BROKEN + b'40\r\n{"action"'])
+def test_a_wait_goes_on_where_it_began(member, lost: bytes, capsys) -> None:
+    member.answers = [lost, lost.replace(b"41", b"60"), change(b"v")]
+    assert ask([member.url], "watch k") == 0
+    assert member.paths == [WAIT, f"{WAIT}&waitIndex=42", f"{WAIT}&waitIndex=42"]
+    assert capsys.readouterr() == ("v\n", "")
+
+
+def test_a_wait_from_now_on_outlasts_the_history(member, capsys) -> None:
+    member.answers = [ENDED, OUTDATED, change(b"v"), ENDED, OUTDATED]
+    assert ask([member.url], "watch --forever k") == 4
+    assert member.paths[2:] == [WAIT, f"{WAIT}&waitIndex=51", f"{WAIT}&waitIndex=51"]
+    assert capsys.readouterr().err.startswith("Warning: changes may have been missed")
+
+
+def test_a_wait_passes_an_endpoint_that_hangs(member) -> None:
+    member.answers = [change(b"v")]
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        url = f"http://127.0.0.1:{frozen.getsockname()[1]}"
+        assert ask([url, member.url], "--command-timeout=1s watch k") == 0
+
+
+def test_a_wait_has_the_kernel_probe_its_member(member, monkeypatch) -> None:
+    member.answers, probing = [change(b"v")], []
+
+    def send(sock: socket.socket, data: bytes) -> None:
+        if data.startswith(b"GET"):
+            probing.append(sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+        sock.send(data)
+
+    monkeypatch.setattr(socket.socket, "sendall", send)
+    assert ask([member.url], "watch k") == 0
+    assert probing == [1]
+
+
+def test_a_value_that_no_variable_can_hold(member, capsys) -> None:
+    member.answers = [change(rb"\u0000")]
+    assert ask([member.url], "exec-watch k -- true") == 1
+    assert "null byte" in capsys.readouterr().err
