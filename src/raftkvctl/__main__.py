@@ -21,15 +21,13 @@ from kvclient import KvClientError, LoginError, tls  # noqa: E402
 from kvclient.archive import ArchiveError  # noqa: E402
 from raftkvctl import grammar, options, printing  # noqa: E402
 from raftkvctl.grammar import EXIT_BAD_ARGUMENTS, EXIT_ERROR  # noqa: E402
-from raftkvctl.streams import guard_streams  # noqa: E402
+from raftkvctl.streams import give_up_output, guard_streams  # noqa: E402
 from raftkvctl.v2.errors import V2CommandError  # noqa: E402
 
 EXIT_BAD_CONNECTION = 2
 EXIT_BAD_INPUT = 3
 EXIT_BAD_FORMAT = 4
 EXIT_INTERRUPTED = 130
-EXIT_BROKEN_PIPE = 141
-"""What a shell says of a program that SIGPIPE has ended."""
 
 
 def main() -> None:
@@ -48,9 +46,8 @@ def main() -> None:
         sys.stdout.flush()
     except KeyboardInterrupt:  # before there was a command
         code = EXIT_INTERRUPTED
-    except BrokenPipeError:  # the reader has closed the pipe, as ``head`` does
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        code = EXIT_BROKEN_PIPE
+    except OSError as error:
+        code = give_up_output(error)
     sys.exit(code)
 
 
@@ -96,6 +93,7 @@ def run(arguments: Sequence[str]) -> int:
     except BrokenPipeError:
         raise
     except (ArchiveError, OSError) as error:
+        sys.stdout.flush()  # if that is what failed, ``main`` says it
         print(f"Error: {error}", file=sys.stderr)
         return EXIT_ERROR
     except UnicodeEncodeError as error:

@@ -10,10 +10,15 @@ import contextlib
 import io
 import os
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+from raftkvctl.grammar import EXIT_ERROR
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
+
+EXIT_BROKEN_PIPE: Final = 141
+"""What a shell says of a program that SIGPIPE has ended."""
 
 
 class _LossyFile(io.FileIO):
@@ -32,6 +37,15 @@ def guard_streams() -> None:
     sys.stdout = sys.stdout or _open_null()
     errors = sys.stderr
     sys.stderr = _open_lossy(errors.fileno(), errors.encoding) if errors else _open_null()
+
+
+def give_up_output(error: OSError) -> int:
+    """Drop what standard output has refused; the exit code."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    if isinstance(error, BrokenPipeError):  # the reader has closed the pipe, as ``head`` does
+        return EXIT_BROKEN_PIPE
+    print(f"Error: {error}", file=sys.stderr)
+    return EXIT_ERROR
 
 
 def _open_null() -> io.TextIOWrapper:

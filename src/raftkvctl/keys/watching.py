@@ -28,6 +28,7 @@ from raftkvctl.keys.running import (
     run_program,
 )
 from raftkvctl.options import Options, UsageError, connect
+from raftkvctl.streams import give_up_output
 
 EXIT_INTERRUPTED = 5
 EXIT_BAD_INPUT = 3
@@ -281,6 +282,8 @@ class _Interactive:
             return  # the main thread ends the process
         except (KvClientError, printing.UnsupportedFormatError) as error:
             print(f"Error: {error}", file=sys.stderr)
+        except OSError as error:
+            os._exit(give_up_output(error))
         else:
             if code:
                 sys.stdout.flush()

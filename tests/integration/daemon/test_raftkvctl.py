@@ -364,3 +364,28 @@ def test_keep_alive_takes_no_outage_for_the_end_of_a_lease(
         member.start()
         before = kept.lines.count(renewed)
         wait_for(lambda: kept.lines.count(renewed) > before, 30, f"a renewal in {kept.lines}")
+
+
+@pytest.mark.parametrize("typed", ["get lost", "watch lost --rev={}", "watch -i"])
+@pytest.mark.parametrize("is_full", [False, True])
+def test_output_that_cannot_be_written_ends_a_command(
+    cluster: Cluster, typed: str, is_full: bool
+) -> None:
+    with cluster.client() as client:
+        revision = client.put("lost", "1")
+    unread, pipe = os.pipe()
+    os.close(unread)
+    with (
+        open("/dev/full" if is_full else os.dup(pipe), "wb") as output,  # noqa: PTH123 - or a descriptor
+        subprocess.Popen(
+            [sys.executable, "-m", "raftkvctl", *typed.format(revision).split()],
+            env=environment(cluster.endpoints[0], PYTHONUNBUFFERED=""), bufsize=0,
+            stdin=subprocess.PIPE, stdout=output, stderr=subprocess.PIPE,
+        ) as process,
+    ):  # fmt: skip
+        os.close(pipe)
+        if typed == "watch -i":
+            process.stdin.write(b"watch lost --rev=%d\n" % revision)
+        ended = process.wait(15), process.stderr.read()
+    full = 1, b"Error: [Errno 28] No space left on device\n"
+    assert ended == (full if is_full else (141, b""))
