@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import argparse
+import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 
 from etcdwire import messages as m
-from kvclient import Client, ClientTLS, prefix_end
+from kvclient import Client, ClientTLS, Unavailable, prefix_end
 from kvclient.archive.proxies import watch_unmerged
+from kvclient.methods.calls import T
 from raftkvctl.grammar import Commands
 from raftkvctl.keys.requests import to_bytes
 from raftkvctl.options import Options, UsageError, connect, read_credentials, read_endpoints
 
 PAGE_KEYS = 1000
 COUNT_PAUSE_S = 30.0
+RETRY_S = 0.5
 TXN_OPERATIONS_MAX = 128
 """etcd's default of --max-txn-ops: the revision of a bigger source transaction is split."""
 
@@ -72,6 +77,10 @@ def _make_mirror(options: Options, arguments: argparse.Namespace) -> int:
         counting.start()
         try:
             mirror.run(arguments.rev)
+        except Unavailable:
+            if mirror.next_revision:  # a new copy would leave keys there that were deleted since
+                print(f"To go on from here, add --rev={mirror.next_revision}", file=sys.stderr)
+            raise
         finally:
             mirror.is_over.set()
     return 1
@@ -99,6 +108,8 @@ class Mirror:
     """
 
     copied_count: int
+    next_revision: int
+    """With which to go on after a break; 0 until the copy is whole."""
     is_over: threading.Event
 
     _source: Client
@@ -116,6 +127,7 @@ class Mirror:
         operations_max: int = TXN_OPERATIONS_MAX,
     ) -> None:
         self.copied_count = 0
+        self.next_revision = 0
         self.is_over = threading.Event()
         self._source = source
         self._destination = destination
@@ -128,13 +140,18 @@ class Mirror:
 
         Raises:
             CompactedError: the source forgot changes that were not copied yet.
-            KvClientError: one of the two cannot be asked.
+            KvClientError: one of the two refuses, cannot be reached at the start, or leaves a request
+                without an answer.
         """
         start_revision = start_revision if start_revision > 1 else self.copy_base() + 1
+        self.next_revision = start_revision
         key, end = self._range()
         for answer in watch_unmerged(self._source, key, end, start_revision).answers():
-            for operations in _by_revision(answer.events, self._moved, self._operations_max):
-                self._destination.txn(m.TxnRequest(success=operations))
+            for revision, operations in _by_revision(
+                answer.events, self._moved, self._operations_max
+            ):
+                self.next_revision = revision
+                self._ask(partial(self._destination.txn, m.TxnRequest(success=operations)))
                 self.copied_count += len(operations)
 
     def copy_base(self) -> int:
@@ -143,15 +160,34 @@ class Mirror:
         revision = 0
         while True:
             request = m.RangeRequest(key, end, PAGE_KEYS, revision)
-            answer = self._source.call(b"/etcdserverpb.KV/Range", request, m.RangeResponse)
+            answer = self._ask(
+                partial(self._source.call, b"/etcdserverpb.KV/Range", request, m.RangeResponse)
+            )
             if not revision and answer.header is not None:
                 revision = answer.header.revision
             for row in answer.kvs:
-                self._destination.put(self._moved(row.key), row.value)
+                self._ask(partial(self._destination.put, self._moved(row.key), row.value))
                 self.copied_count += 1
             if not answer.more:
                 return revision
             key = answer.kvs[-1].key + b"\0"
+
+    def _ask(self, call: Callable[[], T]) -> T:
+        """Outlast an outage, once both clusters have answered.
+
+        A write that may have arrived is not repeated: the first one could be applied after later ones.
+        """
+        is_said = False
+        while True:
+            try:
+                return call()
+            except Unavailable as error:
+                if error.is_ambiguous or error.is_permanent or not self.copied_count:
+                    raise
+                if not is_said:
+                    print(f"{error}\nThe mirror waits until it answers.", file=sys.stderr)
+                is_said = True
+                time.sleep(RETRY_S)
 
     def _range(self) -> tuple[bytes, bytes]:
         return (self._prefix, prefix_end(self._prefix)) if self._prefix else (b"\0", b"\0")
@@ -162,14 +198,14 @@ class Mirror:
 
 def _by_revision(
     events: list[m.Event], moved: Callable[[bytes], bytes], operations_max: int
-) -> Iterator[list[m.RequestOp]]:
+) -> Iterator[tuple[int, list[m.RequestOp]]]:
     """Operations of one revision each, at most as many as a transaction may have."""
     operations: list[m.RequestOp] = []
     revision = 0
     for event in events:
         row = event.kv or m.KeyValue()
         if operations and (row.mod_revision != revision or len(operations) >= operations_max):
-            yield operations
+            yield revision, operations
             operations = []
         revision = row.mod_revision
         if event.type:
@@ -178,4 +214,4 @@ def _by_revision(
         else:
             operations.append(m.RequestOp(request_put=m.PutRequest(moved(row.key), row.value)))
     if operations:
-        yield operations
+        yield revision, operations

@@ -18,6 +18,7 @@ from kvclient import Client
 from raftkvctl import options
 from raftkvctl.cluster import checks
 from tests.kit.servers import SOURCES, Cluster, command_of, free_ports
+from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
 ENGINES = [
@@ -181,6 +182,35 @@ def test_make_mirror_copies_and_follows(
             wait_for(lambda: target.get(b"copy/new") == b"2", 10, "what followed")
             assert target.get(b"copy/0000") is None
             assert target.get(b"elsewhere") is None
+
+
+def test_make_mirror_outlasts_an_outage_and_repeats_no_write(
+    cluster: Cluster, running: list[Running], tmp_path: Path
+) -> None:
+    with (
+        Cluster("raftkv", tmp_path) as other,
+        cluster.client() as source,
+        other.client() as target,
+    ):
+        env, (member,) = environment(cluster.endpoints[0]), other.members
+        words = "make-mirror", "--prefix=outage/"
+        source.put("outage/a", "1")
+        one = start(running, env, *words, member.client_url)
+        wait_for(lambda: target.get("outage/a"), 15, "the copy")
+        member.stop()
+        source.delete("outage/a")
+        one.shows("The mirror waits until it answers.")
+        member.start()
+        wait_for(lambda: target.get("outage/a") is None, 30, "the deletion")
+        one.end()
+        first = source.put("outage/b", "1")
+        lost = source.put("outage/b", "lost")
+        with Switchboard(member.client_url) as board:
+            board.switch(member.client_url, lambda data: b"lost" in data)
+            one = start(running, env, *words, f"--rev={first}", board.url)
+            assert one.process.wait(20) == 1
+        one.shows(f"To go on from here, add --rev={lost}")
+        assert target.get("outage/b") == b"1"
 
 
 def test_check_perf_writes_judges_and_cleans_up(
