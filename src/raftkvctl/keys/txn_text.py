@@ -34,16 +34,17 @@ def read(source: TextIO, *, interactive: bool) -> m.TxnRequest:
     """Read a whole transaction.
 
     Raises:
-        InputError: a line that is neither a compare nor an operation.
+        InputError: a line that is neither a compare nor an operation; Ctrl-D at a prompt.
         UsageError: an operation without its arguments.
     """
     request = m.TxnRequest()
+    is_typed = interactive and source.isatty()
     _prompt("compares:", interactive=interactive)
-    request.compare = [parse_compare(line) for line in _block(source)]
+    request.compare = [parse_compare(line) for line in _block(source, is_typed=is_typed)]
     _prompt("success requests (get, put, del):", interactive=interactive)
-    request.success = [parse_operation(line) for line in _block(source)]
+    request.success = [parse_operation(line) for line in _block(source, is_typed=is_typed)]
     _prompt("failure requests (get, put, del):", interactive=interactive)
-    request.failure = [parse_operation(line) for line in _block(source)]
+    request.failure = [parse_operation(line) for line in _block(source, is_typed=is_typed)]
     return request
 
 
@@ -52,13 +53,16 @@ def _prompt(text: str, *, interactive: bool) -> None:
         print(text)
 
 
-def _block(source: TextIO) -> list[str]:
-    lines = []
+def _block(source: TextIO, *, is_typed: bool) -> list[str]:
+    """Up to a blank line. A script may leave out the last ones; who types Ctrl-D gives up."""
+    lines: list[str] = []
     for line in source:
         text = line.strip()
         if not text:
-            break
+            return lines
         lines.append(text)
+    if is_typed:
+        raise InputError("EOF")
     return lines
 
 

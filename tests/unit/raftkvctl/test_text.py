@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import getpass
 import io
+import os
 import warnings
 from pathlib import Path
 
@@ -82,6 +83,15 @@ def test_a_transaction_in_etcdctls_words() -> None:
         m.RequestOp(request_range=m.RangeRequest(b"p", b"q")),
     ]
     assert request.failure == [m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"a", b"z"))]
+
+
+def test_ctrl_d_gives_a_typed_transaction_up() -> None:
+    keyboard, terminal = os.openpty()
+    with os.fdopen(keyboard, "wb", 0) as keys, os.fdopen(terminal) as source:
+        keys.write(b"\ndel a\n\n\n" + b"\ndel a\n\x04\x04")
+        assert txn_text.read(source, interactive=True).success
+        with pytest.raises(txn_text.InputError, match="EOF"):
+            txn_text.read(source, interactive=True)
 
 
 @pytest.mark.parametrize("line", ["mod(k) > 3", 'size("k") = "1"', 'mod("k") > "x"', ""])
