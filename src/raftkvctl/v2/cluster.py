@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import http.client
 import sys
 import time
@@ -13,6 +14,7 @@ from kvclient import Unavailable
 from raftkvctl.grammar import Commands
 from raftkvctl.offline import backup
 from raftkvctl.options import Options
+from raftkvctl.v2.errors import V2CommandError
 from raftkvctl.v2.requests import administer, refuse, request, request_one
 
 HEALTH_PAUSE_S: Final = 10.0
@@ -56,22 +58,24 @@ def _members(options: Options) -> list[dict[str, Any]]:
 
 
 def _cluster_health(options: Options, arguments: argparse.Namespace) -> int:
+    members = _members(options)
     while arguments.forever:
-        _look(options)
+        _look(options, members)
         sys.stdout.flush()
         time.sleep(HEALTH_PAUSE_S)
-    return _look(options)
+        with contextlib.suppress(V2CommandError):  # an outage is what it is there to show
+            members = _members(options)
+    return _look(options, members)
 
 
-def _look(options: Options) -> int:
+def _look(options: Options, members: list[dict[str, Any]]) -> int:
     healthy = 0
-    members = _members(options)
     for member in members:
         problem = "no client URL is published"
         for url in member["clientURLs"]:
             try:
                 status, data = request_one(options, url, "GET", "/health", b"", "", None)
-            except (OSError, http.client.HTTPException, Unavailable) as error:
+            except (OSError, http.client.HTTPException, Unavailable, V2CommandError) as error:
                 problem = str(error)
                 continue
             if status == 200 and data.get("health") == "true":

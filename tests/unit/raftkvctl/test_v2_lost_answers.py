@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -119,3 +120,17 @@ def test_a_value_that_no_variable_can_hold(member, capsys) -> None:
     member.answers = [change(rb"\u0000")]
     assert ask([member.url], "exec-watch k -- true") == 1
     assert "null byte" in capsys.readouterr().err
+
+
+def test_cluster_health_goes_on_in_an_outage(member, monkeypatch, capsys) -> None:
+    listed = b'{"members": [{"id": "a", "clientURLs": ["%s"]}]}' % member.url.encode()
+    member.answers = [whole(200, listed), whole(200, b'{"health": "true"}')]
+    member.answers += [b"", b"", b"", whole(502, b"<html>")]
+
+    def pause(_seconds: float) -> None:
+        if not member.answers:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(time, "sleep", pause)
+    assert ask([member.url], "cluster-health --forever") == 130
+    assert capsys.readouterr().out.count("cluster is unavailable") == 2
