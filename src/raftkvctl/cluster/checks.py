@@ -6,6 +6,7 @@ The loads and the marks are etcdctl's.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import math
 import os
 import queue
@@ -14,7 +15,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import field
 from typing import Final
 
@@ -138,9 +139,8 @@ class Writers:
         self._queue.put((key, value))
 
     def finish(self) -> None:
-        """Wait for what is queued."""
-        for _ in self._threads:
-            self._queue.put(None)
+        """Wait for what is queued; may be called again."""
+        self._queue.put(None)
         for thread in self._threads:
             thread.join()
 
@@ -157,6 +157,7 @@ class Writers:
                     with self._lock:
                         self.report.took_s.append(time.monotonic() - started)
                 self._written()
+        self._queue.put(None)  # for the next client
 
 
 def _is_empty(client: Client, prefix: str) -> bool:
@@ -176,6 +177,7 @@ def _clean_up(options: Options, arguments: argparse.Namespace) -> None:
     with connect(options) as client:
         request = m.DeleteRangeRequest(key, prefix_end(key))
         path = b"/etcdserverpb.KV/DeleteRange"
+        client.timeout_s = max(client.timeout_s, DELETE_TIMEOUT_S)
         answer = client.call(path, request, m.DeleteRangeResponse, is_write=True)
         revision = answer.header.revision if answer.header is not None else 0
         if arguments.auto_compact:
@@ -190,14 +192,26 @@ def _clean_up(options: Options, arguments: argparse.Namespace) -> None:
             print(f'Defragmented "{endpoint}"')
 
 
+@contextlib.contextmanager
+def _writing(options: Options, arguments: argparse.Namespace, clients: int) -> Iterator[Writers]:
+    """Writers whose keys are deleted afterwards, also after Ctrl-C."""
+    writers = Writers(options, clients, lambda: None)
+    try:
+        yield writers
+    except KeyboardInterrupt:
+        writers.finish()
+        _clean_up(options, arguments)
+        raise
+    _clean_up(options, arguments)
+
+
 def _perf(options: Options, arguments: argparse.Namespace) -> int:
     load = _PERF[_model(arguments.load)]
     with connect(options) as client:
         if not _is_empty(client, arguments.prefix):
             return EXIT_BAD_INPUT
-    writers = Writers(options, load.clients, lambda: None)
-    report = write_at_rate(writers, to_bytes(arguments.prefix), load)
-    _clean_up(options, arguments)
+    with _writing(options, arguments, load.clients) as writers:
+        report = write_at_rate(writers, to_bytes(arguments.prefix), load)
     return judge(report, load)
 
 
@@ -263,16 +277,15 @@ def _datascale(options: Options, arguments: argparse.Namespace) -> int:
         f"key-value, {load.clients} concurrent clients].",
         flush=True,
     )
-    writers = Writers(options, load.clients, lambda: None)
     prefix = to_bytes(arguments.prefix)
-    for _ in range(load.pairs):
-        writers.put(prefix + os.urandom(16).hex().encode().ljust(512, b"\0"), bytes(512))
-    writers.finish()
-    after = _memory_bytes(options)
+    with _writing(options, arguments, load.clients) as writers:
+        for _ in range(load.pairs):
+            writers.put(prefix + os.urandom(16).hex().encode().ljust(512, b"\0"), bytes(512))
+        writers.finish()
+        after = _memory_bytes(options)
     if not after:
         print("FAIL: Could not read process_resident_memory_bytes after the put operations.")
         return 1
-    _clean_up(options, arguments)
     if writers.report.errors:
         _print_errors(writers.report)
         return 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -245,6 +246,22 @@ def test_check_datascale_tells_the_memory_used(
     chosen = options.Options((cluster.endpoints[0],), options.ClientTLS(), 5.0, "simple", False)
     assert checks._datascale(chosen, arguments) == 0
     assert "PASS: Approximate system memory used" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("typed", ["perf", "datascale --load=l"])
+def test_an_interrupted_check_deletes_its_keys(
+    cluster: Cluster, running: list[Running], typed: str
+) -> None:
+    former = signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell may ignore it
+    one = start(
+        running, environment(cluster.endpoints[0]), "check", *typed.split(), "--prefix=/left/"
+    )
+    signal.signal(signal.SIGINT, former)
+    with cluster.client() as client:
+        wait_for(lambda: client.get_prefix("/left/"), 30, "the first keys")
+        one.process.send_signal(signal.SIGINT)
+        assert one.process.wait(60) == 130
+        assert client.get_prefix("/left/") == []
 
 
 def test_marks_of_a_slow_cluster() -> None:
