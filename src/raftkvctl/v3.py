@@ -130,7 +130,7 @@ def _get_streamed(client: Client, request: m.RangeRequest) -> m.RangeResponse:
     """The pieces of a range as one answer."""
     whole = m.RangeResponse()
     metadata = client.metadata()
-    with contextlib.closing(client.dial()) as connection:
+    with contextlib.closing(client.dial_any(client.timeout_s)) as connection:
         path = b"/etcdserverpb.KV/RangeStream"
         for body in connection.stream(path, encode(request), client.timeout_s, metadata):
             piece = decode(m.RangeStreamResponse, body).range_response or m.RangeResponse()

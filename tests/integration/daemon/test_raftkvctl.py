@@ -436,3 +436,14 @@ def test_output_that_cannot_be_written_ends_a_command(
         ended = process.wait(15), process.stderr.read()
     full = 1, b"Error: [Errno 28] No space left on device\n"
     assert ended == (full if is_full else (141, b""))
+
+
+def test_a_streamed_range_passes_an_endpoint_that_is_down(
+    tmp_path: Path, running: list[Running]
+) -> None:
+    with Cluster("raftkv", tmp_path) as alone, alone.client() as client:
+        client.put("streamed", "there")
+        env = environment(f"127.0.0.1:{free_ports(1)[0]},{alone.endpoints[0]}")
+        one = start(running, env, "get", "streamed", "--stream")
+        assert one.process.wait(15) == 0
+        one.shows("there")
