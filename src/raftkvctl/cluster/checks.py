@@ -172,18 +172,25 @@ def _is_empty(client: Client, prefix: str) -> bool:
     return False
 
 
-def _clean_up(options: Options, arguments: argparse.Namespace) -> None:
-    key = to_bytes(arguments.prefix)
+def _delete_keys(options: Options, prefix: str) -> int:
+    """Return the revision after that."""
+    key = to_bytes(prefix)
     with connect(options) as client:
         request = m.DeleteRangeRequest(key, prefix_end(key))
         path = b"/etcdserverpb.KV/DeleteRange"
         client.timeout_s = max(client.timeout_s, DELETE_TIMEOUT_S)
         answer = client.call(path, request, m.DeleteRangeResponse, is_write=True)
-        revision = answer.header.revision if answer.header is not None else 0
-        if arguments.auto_compact:
-            print(f"Compacting with revision {revision}")
+    return answer.header.revision if answer.header is not None else 0
+
+
+def _clean_up(options: Options, arguments: argparse.Namespace) -> None:
+    revision = _delete_keys(options, arguments.prefix)
+    if arguments.auto_compact:
+        print(f"Compacting with revision {revision}")
+        with connect(options) as client:
+            client.timeout_s = max(client.timeout_s, DELETE_TIMEOUT_S)
             client.compact(revision, physical=True)
-            print(f"Compacted with revision {revision}")
+        print(f"Compacted with revision {revision}")
     if arguments.auto_defrag:
         for endpoint in options.endpoints:
             print(f'Defragmenting "{endpoint}"')
@@ -194,13 +201,13 @@ def _clean_up(options: Options, arguments: argparse.Namespace) -> None:
 
 @contextlib.contextmanager
 def _writing(options: Options, arguments: argparse.Namespace, clients: int) -> Iterator[Writers]:
-    """Writers whose keys are deleted afterwards, also after Ctrl-C."""
+    """Writers whose keys are deleted afterwards, also after Ctrl-C; that does not compact."""
     writers = Writers(options, clients, lambda: None)
     try:
         yield writers
     except KeyboardInterrupt:
         writers.finish()
-        _clean_up(options, arguments)
+        _delete_keys(options, arguments.prefix)
         raise
     _clean_up(options, arguments)
 

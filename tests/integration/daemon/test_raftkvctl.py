@@ -249,19 +249,20 @@ def test_check_datascale_tells_the_memory_used(
 
 
 @pytest.mark.parametrize("typed", ["perf", "datascale --load=l"])
-def test_an_interrupted_check_deletes_its_keys(
+def test_an_interrupted_check_deletes_its_keys_and_no_history(
     cluster: Cluster, running: list[Running], typed: str
 ) -> None:
     former = signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell may ignore it
-    one = start(
-        running, environment(cluster.endpoints[0]), "check", *typed.split(), "--prefix=/left/"
-    )
+    words = ["check", *typed.split(), "--prefix=/left/", "--auto-compact"]
+    one = start(running, environment(cluster.endpoints[0]), *words)
     signal.signal(signal.SIGINT, former)
     with cluster.client() as client:
         wait_for(lambda: client.get_prefix("/left/"), 30, "the first keys")
+        compacted = client.hash_kv().compact_revision
         one.process.send_signal(signal.SIGINT)
         assert one.process.wait(60) == 130
         assert client.get_prefix("/left/") == []
+        assert client.hash_kv().compact_revision == compacted
 
 
 def test_marks_of_a_slow_cluster() -> None:
