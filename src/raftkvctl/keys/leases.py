@@ -5,18 +5,22 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from collections.abc import Iterator
 
 from etcdwire import messages as m
 from etcdwire.errors import Code
 from etcdwire.protobuf import Message, encode
 from kvclient import Client, RequestError, Unavailable
+from kvclient.coordination.clocks import lease_time_s
+from kvclient.coordination.renewal import Renewal
+from kvclient.methods.calls import Calls
+from kvclient.methods.limited import LimitedCalls
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
 from raftkvctl.options import Options, UsageError, connect
 
 _LEASE = "/etcdserverpb.Lease/"
 EXIT_LOST = 2
-RETRY_S = 0.5
 
 
 def add_commands(
@@ -180,41 +184,61 @@ def _list(options: Options, arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _renew(client: Client, lease_id: int, until_s: float) -> m.LeaseKeepAliveResponse:
-    """Ask until a time of the monotonic clock, and at least once. A lease that is gone has no TTL."""
+def _ask_renewal(calls: Calls, lease_id: int) -> m.LeaseKeepAliveResponse | None:
+    """None when the lease is gone."""
     request = m.LeaseKeepAliveRequest(lease_id)
+    try:
+        answer = calls.call(_path("LeaseKeepAlive"), request, m.LeaseKeepAliveResponse)
+    except RequestError as error:
+        if error.code != Code.NOT_FOUND:
+            raise
+        return None
+    return answer if answer.TTL > 0 else None  # -1 from etcd's gRPC proxy
+
+
+def _renewals(client: Client, lease_id: int) -> Iterator[m.LeaseKeepAliveResponse]:
+    """Keep a lease alive until it is gone.
+
+    The endpoints share what is left of its time, so a silent one cannot use it up. When nothing is left
+    they get the client's whole time limit once: a new leader gives each lease its time again.
+
+    Raises:
+        Unavailable: nobody answered then either.
+    """
+    renewal = Renewal(lease_time_s(), 0)
     while True:
+        sent_s = lease_time_s()
+        attempt_s = renewal.attempt_s(sent_s, len(client.endpoints))
+        calls = LimitedCalls(client, time.monotonic() + attempt_s if attempt_s else None)
         try:
-            return client.call(_path("LeaseKeepAlive"), request, m.LeaseKeepAliveResponse)
-        except RequestError as error:
-            if error.code != Code.NOT_FOUND:
-                raise
-            return m.LeaseKeepAliveResponse()
+            answer = _ask_renewal(calls, lease_id)
         except Unavailable:
-            if time.monotonic() >= until_s:
+            if not attempt_s:
                 raise
-            time.sleep(RETRY_S)
+        else:
+            if answer is None:
+                return
+            renewal = Renewal(sent_s, answer.TTL)
+            yield answer
+        time.sleep(renewal.pause_s(lease_time_s()))
 
 
 def _keep_alive(options: Options, arguments: argparse.Namespace) -> int:
     lease_id = _id(arguments.lease)
-    until_s = 0.0
     with connect(options) as client:
-        while True:
-            try:
-                answer = _renew(client, lease_id, until_s)
-            except Unavailable as error:  # the lease may well be alive
-                print(f"Error: {error.message}", file=sys.stderr)
-                return EXIT_LOST
-            until_s = time.monotonic() + answer.TTL
-            if not answer.TTL:
+        try:
+            for answer in _renewals(client, lease_id):
+                fields = _id_field(options, answer.ID), f'"TTL" : {answer.TTL}'
+                if not _show(options, answer, *fields):
+                    print(f"lease {lease_id:016x} keepalived with TTL({answer.TTL})")
+                sys.stdout.flush()
                 if arguments.once:
-                    print("Error: etcdserver: requested lease not found", file=sys.stderr)
-                    return EXIT_LOST
-                print(f"lease {lease_id:016x} expired or revoked.")
-                return 0
-            if not _show(options, answer, _id_field(options, answer.ID), f'"TTL" : {answer.TTL}'):
-                print(f"lease {lease_id:016x} keepalived with TTL({answer.TTL})", flush=True)
-            if arguments.once:
-                return 0
-            time.sleep(answer.TTL / 3)
+                    return 0
+        except Unavailable as error:  # the lease may well be alive
+            print(f"Error: {error.message}", file=sys.stderr)
+            return EXIT_LOST
+    if arguments.once:
+        print("Error: etcdserver: requested lease not found", file=sys.stderr)
+        return EXIT_LOST
+    print(f"lease {lease_id:016x} expired or revoked.")
+    return 0

@@ -41,6 +41,7 @@ def cluster(
 def environment(endpoint: str, mode: str = "3", **more: str) -> dict[str, str]:
     kept = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
     own = {"ETCDCTL_API": mode, "ETCDCTL_ENDPOINTS": endpoint, "PYTHONPATH": SOURCES}
+    kept.pop("PYTHONUNBUFFERED", None)  # it would hide a line that is held back
     return {**kept, **own, **more}
 
 
@@ -427,7 +428,7 @@ def test_output_that_cannot_be_written_ends_a_command(
         open("/dev/full" if is_full else os.dup(pipe), "wb") as output,  # noqa: PTH123 - or a descriptor
         subprocess.Popen(
             [sys.executable, "-m", "raftkvctl", *typed.format(revision).split()],
-            env=environment(cluster.endpoints[0], PYTHONUNBUFFERED=""), bufsize=0,
+            env=environment(cluster.endpoints[0]), bufsize=0,
             stdin=subprocess.PIPE, stdout=output, stderr=subprocess.PIPE,
         ) as process,
     ):  # fmt: skip
@@ -448,3 +449,26 @@ def test_a_streamed_range_passes_an_endpoint_that_is_down(
         one = start(running, env, "get", "streamed", "--stream")
         assert one.process.wait(15) == 0
         one.shows("there")
+
+
+def test_keep_alive_leaves_a_frozen_member_before_the_lease_ends(
+    tmp_path: Path, running: list[Running]
+) -> None:
+    with Cluster("raftkv", tmp_path, size=3) as three, three.client(three.endpoints[1:]) as client:
+        three.lead(three.members[1])
+        env, first = environment(",".join(three.endpoints)), three.members[0].process
+        lease = f"{client.lease_grant(9).lease_id:016x}"
+        kept = start(running, env, "--command-timeout=10m", "lease", "keep-alive", lease)
+        renewed = f"lease {lease} keepalived with TTL(9)"
+        kept.shows(renewed)
+        assert first is not None
+        first.send_signal(signal.SIGSTOP)
+        before = kept.lines.count(renewed)  # one more may be under way
+        wait_for(lambda: kept.lines.count(renewed) > before + 1, 30, "renewals elsewhere")
+
+
+def test_keep_alive_holds_no_fields_back(cluster: Cluster, running: list[Running]) -> None:
+    with cluster.client() as client:
+        lease = f"{client.lease_grant(600).lease_id:x}"
+    env = environment(cluster.endpoints[0])
+    start(running, env, "lease", "keep-alive", "-w", "fields", lease).shows('"TTL" : 600')

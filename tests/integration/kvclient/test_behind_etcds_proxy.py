@@ -11,6 +11,7 @@ import pytest
 
 from etcdwire.errors import Code
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, RequestError
+from raftkvctl.__main__ import run
 from raftkvctl.past.live_history import read_changes
 from tests.kit.engines import engine
 from tests.kit.servers import PATIENT_S, Cluster, command_of, free_ports
@@ -72,6 +73,18 @@ def test_a_lease_that_has_ended_is_not_kept(proxy: str) -> None:
         client.lease_revoke(lease.lease_id)
         wait_for(lambda: lease.is_lost, PATIENT_S, "it is lost")
         lease.close()
+
+
+def test_raftkvctl_keeps_no_lease_that_has_ended(
+    proxy: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    words = ["--api=3", "--endpoints", proxy, "lease", "keep-alive", "4711"]
+    assert run([*words, "--once"]) == 2
+    assert run(words) == 0
+    assert capsys.readouterr() == (
+        "lease 0000000000004711 expired or revoked.\n",
+        "Error: etcdserver: requested lease not found\n",
+    )
 
 
 def test_refusals_have_their_codes(proxy: str) -> None:
