@@ -162,7 +162,12 @@ class _Candidate:
                 raise LockLostError("the lease ended while waiting")
             if is_first or is_over:
                 return revision if is_first else 0
-            is_first = self._is_first(calls, revision, deadline)
+            try:
+                is_first = self._is_first(calls, revision, deadline)
+            except Unavailable as error:
+                if not _may_outlast(error, lease, deadline):
+                    raise
+                time.sleep(ROUND_PAUSE_S)
             is_over = deadline is not None and time.monotonic() >= deadline
 
     def _take_lease(self, until_s: float | None, left_count: int) -> KeptLease:
@@ -274,6 +279,11 @@ def _is_late(error: BaseException, deadline: float | None) -> bool:
     )
 
 
+def _may_outlast(error: Unavailable, lease: KeptLease, deadline: float | None) -> bool:
+    """Whether a wait goes on although nobody answers: its place is there as long as its lease."""
+    return not (error.is_permanent or lease.is_lost or _is_late(error, deadline))
+
+
 def wait_for_deletion(client: Client, key: bytes, start_revision: int, timeout_s: float) -> None:
     """Return when a key is deleted, at the latest after the time limit, or when asking fails."""
     deadline = time.monotonic() + timeout_s
@@ -308,7 +318,7 @@ class Lock(_Candidate):
 
         Raises:
             LockLostError: the lease ended while waiting, or somebody deleted the key.
-            KvClientError: the cluster does not answer.
+            KvClientError: the cluster does not answer; once it is in the queue, until its lease ends.
         """
         return self._win(None, timeout_s)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
 import subprocess
@@ -10,6 +11,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -26,6 +28,7 @@ from kvclient import (
     Unavailable,
     locks,
 )
+from kvclient.connections.failover import ROUND_PAUSE_S
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
@@ -116,7 +119,7 @@ def test_a_wait_that_takes_too_long_ends_a_candidacy(cluster: Cluster) -> None:
 def test_a_silent_server_ends_a_candidacy_and_its_lease_ends_by_itself(
     cluster: Cluster, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(locks, "WATCH_S", 0.5)  # the wait fails long before its lease would end
+    monkeypatch.setattr(locks, "WATCH_S", 0.5)  # it asks in vain long before its lease ends
     url, name = cluster.endpoints[0], f"silent-{kind}"
     process = cluster.members[0].process
     assert process is not None
@@ -148,6 +151,30 @@ def test_a_silent_server_ends_a_candidacy_and_its_lease_ends_by_itself(
         finally:
             process.send_signal(signal.SIGCONT)
         wait_for(lambda: queue(client, name) == 1, 10, "the lease has ended")
+
+
+def test_a_wait_outlasts_an_outage(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as alone, alone.client() as client:
+        (member,) = alone.members
+        first = client.lease_grant(600).lease_id
+        client.put("outage/first", "", lease=first)
+        retries: list[Unavailable] = []
+        with (
+            Client(alone.endpoints, timeout_s=1, on_retry=retries.append) as impatient,
+            ThreadPoolExecutor(1) as thread,
+            contextlib.closing(Lock(impatient, "outage", 600)) as lock,
+        ):
+            waiting = thread.submit(lock.acquire)
+            wait_for(lambda: queue(client, "outage") == 2, 10, "it waits")
+            key = lock.key
+            member.kill()
+            several_calls = 3 * impatient.timeout_s / ROUND_PAUSE_S
+            wait_for(lambda: waiting.done() or len(retries) > several_calls, 60, "calls fail")
+            alone.start_members()
+            with alone.client() as other:
+                other.lease_revoke(first)
+            assert waiting.result(60)
+            assert lock.key == key
 
 
 def test_a_cancelled_wait_ends_in_the_cancellation(cluster: Cluster) -> None:
