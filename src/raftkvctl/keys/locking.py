@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kvclient import Election, Lock
+from kvclient import Election, KvClientError, Lock
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.keys.running import raise_signals, run_program, woken_by_signals
 from raftkvctl.options import Options, UsageError, connect
@@ -103,6 +103,7 @@ def _lock(options: Options, arguments: argparse.Namespace) -> int:
                 if lock.is_lost:
                     text = "the lease ended while the command ran: others may have had the lock"
                     print(f"Warning: {text}", file=sys.stderr)
+                _release_after_program(lock)
                 if ended.code:
                     print(f"Error: exit status {ended.code}", file=sys.stderr)
                 return ended.code
@@ -110,6 +111,15 @@ def _lock(options: Options, arguments: argparse.Namespace) -> int:
             return _hold(lock)
         finally:
             lock.close()
+
+
+def _release_after_program(lock: Lock) -> None:
+    """Only warn of a failure: the exit code has to say whether the program did its work."""
+    try:
+        lock.release()
+    except KvClientError as error:
+        text = f"the lock was not released, and ends with its lease: {error.message}"
+        print(f"Warning: {text}", file=sys.stderr)
 
 
 def _elect(options: Options, arguments: argparse.Namespace) -> int:

@@ -152,6 +152,19 @@ def test_a_holder_that_has_lost_its_lease_says_so(
     assert "session expired" in errors
 
 
+@pytest.mark.parametrize("code", [0, 7])
+def test_a_failed_release_does_not_hide_how_the_command_ended(
+    started: list[subprocess.Popen[str]], tmp_path: Path, code: int
+) -> None:
+    script = f"echo begun; read line; exit {code}"
+    with Cluster("raftkv", tmp_path) as alone:
+        holder = start(started, alone, "lock", "--ttl=600", "kept", "sh", "-c", script)
+        assert next_line(holder) == "begun"
+    _, errors = holder.communicate("\n", timeout=30)
+    assert holder.returncode == code
+    assert "Warning: the lock was not released" in errors
+
+
 @pytest.mark.parametrize("is_typed", [False, True], ids=["", "interactive"])
 def test_a_watch_passes_the_signal_on_and_stops(
     cluster: Cluster,
