@@ -17,6 +17,8 @@ from raftkvctl.options import Options, UsageError, connect
 
 LOOK_S: Final = 0.5
 """How often a holder looks whether it has lost what it holds."""
+SESSION_TTL_S: Final = 60
+"""That of etcd's sessions: for an election, and for a lock whose ``--ttl`` is not positive."""
 
 
 def add_commands(
@@ -87,9 +89,10 @@ def _lock(options: Options, arguments: argparse.Namespace) -> int:
     The command finds the key in ETCD_LOCK_KEY and the fencing token in ETCD_LOCK_REV: what it
     changes elsewhere should carry the token, because only that tells a late holder from the next.
     """
+    ttl_s = arguments.ttl if arguments.ttl > 0 else SESSION_TTL_S
     raise_signals()
     with connect(options) as client:
-        lock = Lock(client, arguments.name.encode("utf-8", "surrogateescape"), arguments.ttl)
+        lock = Lock(client, arguments.name.encode("utf-8", "surrogateescape"), ttl_s)
         try:
             with _waiting():
                 lock.acquire()
@@ -132,7 +135,7 @@ def _elect(options: Options, arguments: argparse.Namespace) -> int:
     name = arguments.name.encode("utf-8", "surrogateescape")
     raise_signals()
     with connect(options) as client:
-        election = Election(client, name, 60)
+        election = Election(client, name, SESSION_TTL_S)
         try:
             if arguments.listen:
                 for leader in election.observe():

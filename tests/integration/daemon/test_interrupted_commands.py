@@ -141,6 +141,16 @@ def test_one_that_waits_leaves_the_queue(
     assert len(client.get_prefix(f"{name}/")) == 1
 
 
+@pytest.mark.parametrize(("typed", "ttl_s"), [(-1, 60), (0, 60), (20, 20)])
+def test_a_lock_has_the_ttl_that_etcdctl_gives_it(
+    cluster: Cluster, client: Client, started: list[subprocess.Popen[str]], typed: int, ttl_s: int
+) -> None:
+    key = next_line(start(started, cluster, "lock", f"ttl{typed}", f"--ttl={typed}"))
+    lease = client.lease_time_to_live(int(key.rpartition("/")[2], 16))
+    assert lease is not None
+    assert lease.granted_s == ttl_s
+
+
 def test_a_holder_that_has_lost_its_lease_says_so(
     cluster: Cluster, client: Client, started: list[subprocess.Popen[str]]
 ) -> None:
