@@ -20,6 +20,7 @@ settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("seeded")  # the same inputs each time, however busy the machine is
+os.environ.pop("PYTHONUNBUFFERED", None)  # it would hide a line that a program holds back
 
 SHOWN_LINES = 30
 """Of a failure, at once: its end, where the exception stands."""

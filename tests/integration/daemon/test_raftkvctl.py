@@ -41,7 +41,6 @@ def cluster(
 def environment(endpoint: str, mode: str = "3", **more: str) -> dict[str, str]:
     kept = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
     own = {"ETCDCTL_API": mode, "ETCDCTL_ENDPOINTS": endpoint, "PYTHONPATH": SOURCES}
-    kept.pop("PYTHONUNBUFFERED", None)  # it would hide a line that is held back
     return {**kept, **own, **more}
 
 
