@@ -25,6 +25,8 @@ class Switchboard(threading.Thread):
         self._ends: dict[socket.socket, socket.socket] = {}
         self._callers: set[socket.socket] = set()
         self._is_over = False
+        self._holds: Callable[[bytes], bool] = lambda _: False
+        self._held: set[socket.socket] = set()
 
     def __enter__(self) -> Switchboard:  # noqa: PYI034 - Self needs Python 3.11
         self.start()
@@ -44,9 +46,17 @@ class Switchboard(threading.Thread):
         """Lead new connections to another URL; those that stand go on."""
         self._target = target
 
+    def hold(self, when: Callable[[bytes], bool]) -> None:
+        """Pass on certain bytes of a client, but no answer over their connection until ``release``."""
+        self._holds = when
+
+    def release(self) -> None:
+        self._holds, self._held = lambda _: False, set()
+
     def run(self) -> None:
         while not self._is_over:
-            for ready in select.select([self._listening, *self._ends], [], [], 0.05)[0]:
+            ends = self._ends.keys() - self._held
+            for ready in select.select([self._listening, *ends], [], [], 0.05)[0]:
                 if ready is self._listening:
                     self._accept()
                 elif ready in self._ends:
@@ -69,6 +79,8 @@ class Switchboard(threading.Thread):
                 self._hang_up(*self._callers)
                 self._target, self._plan = plan[0], None
                 return
+            if end in self._callers and self._holds(data):
+                self._held.add(self._ends[end])
             if data:
                 self._ends[end].sendall(data)
                 return

@@ -17,8 +17,9 @@ from etcd_charm.workload import cluster_view
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from etcdwire.errors import NOT_CAPABLE
-from etcdwire.own_services.standby import LEADER_ONLY, SERVICE, PromoteRequest, PromoteResponse
+from etcdwire.own_services.standby import LEADER_ONLY
 from kvclient import Client, ClientTLS, KvClientError, Member, RequestError, prefix_end
+from kvclient.methods.promotion import promote_standby
 
 PROMOTE_TIMEOUT_S = 60.0
 """The primary stops taking writes, and what is missing arrives."""
@@ -89,8 +90,7 @@ class Admin:
         for url in readers or urls:
             try:
                 with self._connect(url, PROMOTE_TIMEOUT_S) as client:
-                    path, request = SERVICE + b"Promote", PromoteRequest(force)
-                    return client.call(path, request, PromoteResponse, is_write=True).revision
+                    return promote_standby(client, answers.get(url), force=force).revision
             except KvClientError as error:
                 problem = PLAIN.get(error.message) or cluster_view.reword(error.message)
         raise Retry(problem)

@@ -11,6 +11,7 @@ from etcdwire.protobuf import Message, of
 SERVICE: Final = b"/raftkv.Standby/"
 LEADER_ONLY: Final = "raftkv: only the leader of a standby can do this: ask another member"
 """The refusal of members that do not read the primary."""
+PROMOTED_ALREADY: Final = "this cluster took over already, at revision {}"
 UNKNOWN_TTL_S: Final = 60
 """What a standby says of a lease that it has seen on a key, until its primary has told it more."""
 STOP_MARK: Final = 0x7362

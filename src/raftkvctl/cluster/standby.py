@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import argparse
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeVar
 
 from etcdwire.data_classes import frozen
@@ -14,6 +15,7 @@ from etcdwire.errors import Code
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, RequestError, Unavailable
+from kvclient.methods.promotion import promote_standby
 from raftkv.server.following.calls import call_when_prepared
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
@@ -36,6 +38,7 @@ MAY_TAKE_OVER: Final = (
 NOT_OURS: Final = (
     "this server is an etcd, etcd's proxy or an early raftkvd: name the standby in --endpoints"
 )
+NO_DRY_RUN: Final = "this member runs an earlier release, which has no --dry-run: upgrade it first"
 _STANDBY_PHASES: Final = ("copying", "following")
 _Answer = TypeVar("_Answer", bound=Message)
 
@@ -159,7 +162,7 @@ def _find_reader(options: Options, first: _Member) -> _Member:
 
 
 def _ask_reader(
-    options: Options, first: _Member, method: bytes, request: Message, response: type[_Answer]
+    options: Options, first: _Member, ask: Callable[[Client, m.StandbyStatusResponse], _Answer]
 ) -> _Answer:
     """Ask the member that reads the primary; while a leader is elected there is none.
 
@@ -169,8 +172,9 @@ def _ask_reader(
     deadline = time.monotonic() + max(options.timeout_s, ELECTION_S)
     while True:
         try:
-            with _connect_once(patient, _find_reader(options, first).url) as client:
-                return client.call(m.SERVICE + method, request, response, is_write=True)
+            reader = _find_reader(options, first)
+            with _connect_once(patient, reader.url) as client:
+                return ask(client, reader.part)
         except KvClientError as error:
             is_undone = isinstance(error, Unavailable) and not error.is_ambiguous
             if not (is_undone or error.message == m.LEADER_ONLY) or time.monotonic() > deadline:
@@ -252,17 +256,26 @@ def _promote(options: Options, arguments: argparse.Namespace) -> int:
         raise UsageError("say either --dry-run or --force, which asks nobody")
     if arguments.dry_run:
         return _rehearse(options)
-    first, request = _ask_first(options), m.PromoteRequest(arguments.force)
+    first = _ask_first(options)
     with _explain_unanswered(MAY_TAKE_OVER):
-        answer = _ask_reader(options, first, b"Promote", request, m.PromoteResponse)
+        answer = _ask_reader(options, first, partial(promote_standby, force=arguments.force))
     text = f"Promoted: this cluster has the primary's changes up to revision {answer.revision}"
     _show(options, answer, text)
     return 0
 
 
+def _ask_rehearsal(client: Client, _: m.StandbyStatusResponse) -> m.RehearseResponse:
+    path = m.SERVICE + b"Rehearse"
+    try:
+        return client.call(path, m.RehearseRequest(), m.RehearseResponse, is_write=True)
+    except RequestError as error:
+        if error.code != Code.UNIMPLEMENTED:
+            raise
+        raise KvClientError(NO_DRY_RUN, error.endpoint) from None
+
+
 def _rehearse(options: Options) -> int:
-    first = _ask_first(options)
-    answer = _ask_reader(options, first, b"Rehearse", m.RehearseRequest(), m.RehearseResponse)
+    answer = _ask_reader(options, _ask_first(options), _ask_rehearsal)
     users = f"{answer.users} came along, and are asked for" if answer.users else "none"
     if answer.users and not answer.is_auth_enabled:
         users = f"{answer.users} came along, and are not asked for: auth is off"

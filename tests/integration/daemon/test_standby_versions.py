@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from kvclient import Client, RequestError
+from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.machine.paths import Paths
+from kvclient import Client, ClientTLS, RequestError
+from kvclient.archive.phases import read_part
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_versions import unpack, upgrade, write_and_compare
 from tests.kit.servers import SOURCES, Cluster
+from tests.kit.switchboard import Switchboard
+from tests.kit.waiting import wait_for
 
 
 @pytest.fixture(scope="module")
@@ -65,3 +72,77 @@ def test_a_released_standby_takes_over_from_this_version(released: str, tmp_path
         upgrade(primary, primary.members[0], released)
         with primary.client() as source, pytest.raises(RequestError, match="took over"):
             source.put("late", "1")
+
+
+@pytest.mark.parametrize("is_charm", [False, True], ids=["raftkvctl", "charm"])
+@pytest.mark.parametrize("is_released", [True, False], ids=["released", "new"])
+def test_a_promotion_succeeds_although_the_lookout_completes_it(
+    released: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    is_released: bool,
+    is_charm: bool,
+) -> None:
+    """It sees that the primary has retired before the answer to that call arrives."""
+    admin = Admin(Paths(charm=tmp_path, root=tmp_path))
+    admin.tls = ClientTLS()
+    sources = released if is_released else SOURCES
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", 1, ("--follow", board.url), sources) as standby,
+        standby.client() as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        write_and_follow(primary, standby, {})
+        board.hold(lambda sent: b"Retire" in sent)
+        if is_charm:
+            asked = pool.submit(admin.promote_standby, standby.endpoints, force=False)
+        else:
+            asked = pool.submit(standby_command, standby, "promote")
+        wait_for(lambda: read_part(client).phase == "primary", 20, "it takes over")
+        board.release()
+        assert asked.result() == (2 if is_charm else 0)
+        assert is_charm or "up to revision 2" in capsys.readouterr().out
+        assert standby_command(standby, "promote") == 1
+        assert "took over already, at revision 2" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("user", ["ann", "root"])
+def test_a_released_standby_is_promoted_just_after_a_password_has_changed(
+    released: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], user: str
+) -> None:
+    """The promotion brings that change, so the member handles its call again."""
+    (tmp_path / "password").write_text("secret")
+    flags = ("--follow-user=copier", f"--follow-password-file={tmp_path / 'password'}")
+    login = {"username": "copier", "password": "secret"}
+    with Cluster("raftkv", tmp_path) as primary, primary.client(**login) as source:
+        for name in ("root", "copier", "ann"):
+            source.user_add(name, "secret")
+            source.user_grant_role(name, "root")
+        source.auth_enable()
+        source.put("a", "1")
+        standby = standby_of(primary, tmp_path / "standby", 1, *flags)
+        standby.sources = released
+        with standby, standby.client(**login) as client:
+
+            def has_users() -> bool:
+                with suppress(RequestError):  # it is being filled, or has ended all tokens
+                    return "bob" in client.user_list()
+                return False
+
+            wait_for(lambda: read_part(client).phase == "following", 20, "it has a copy")
+            source.user_add("bob", "secret")
+            wait_for(has_users, 30, "it has just looked at users, and will not for a while")
+            source.user_change_password(user, "another")
+            assert standby_command(standby, "promote", "--user=root:secret") == 0
+            assert "up to revision 2" in capsys.readouterr().out
+
+
+def test_a_released_member_has_no_dry_run(
+    released: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Cluster("raftkv", tmp_path, sources=released) as cluster:
+        assert standby_command(cluster, "promote", "--dry-run") == 1
+        assert "earlier release, which has no --dry-run" in capsys.readouterr().err

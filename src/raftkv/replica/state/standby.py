@@ -27,6 +27,7 @@ from etcdwire.changes.rows import decode_rows, revision_of
 from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError, Code, RequestError
 from etcdwire.messages import KeyValue
+from etcdwire.own_services.standby import PROMOTED_ALREADY
 from etcdwire.protobuf import Message, decode, encode, of
 from raftkv.auth.v2_state import V2AuthError
 from raftkv.lease.lessor import Lessor
@@ -193,7 +194,7 @@ def find_promotion_refusal(state: StandbyState) -> RequestError | None:
     if state.phase != Phase.PRIMARY:
         text = f"this cluster is {describe(state)}: only a promotion by force lets it take writes"
     elif state.promoted_at:
-        text = f"this cluster took over already, at revision {state.promoted_at}"
+        text = PROMOTED_ALREADY.format(state.promoted_at)
     return RequestError(Code.FAILED_PRECONDITION, f"raftkv: {text}")
 
 
