@@ -305,7 +305,7 @@ class Story:
             found = self.archive.choose(point, KEPT, present)
             revision = self.archive.fetch_until(found, point, changes)
             history = History(changes, found.base.revision)
-            history.demand(revision := revision or history.find_revision(point.second))
+            history.demand(revision)
             own = self.snapshots[found.base.snapshot_id]
             return [*own, *history.rows(revision, *own[-1:])]
         except (ArchiveError, NeedsOperator):

@@ -568,8 +568,9 @@ def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, 
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
     archive = ArchiveStore(store, "app")
     found = archive.list_restorable()[0]
-    points = (Point(NOON + second) for second in (15, 16))
-    assert [archive.fetch_until(found, point, tmp_path) for point in points] == [0, 20]
+    with pytest.raises(NeedsOperator, match="the archive does not know"):
+        archive.fetch_until(found, Point(NOON + 15), tmp_path)
+    assert archive.fetch_until(found, Point(NOON + 16), tmp_path) == 20
 
 
 def test_a_bucket_whose_clock_is_behind_makes_no_snapshot_older(store, tmp_path):
@@ -579,9 +580,11 @@ def test_a_bucket_whose_clock_is_behind_makes_no_snapshot_older(store, tmp_path)
     store.made[name] = format_time(NOON - 60)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
     archive = ArchiveStore(store, "app")
-    points = (Point(NOON + second) for second in (15, 20, 21))
     found = archive.list_restorable()[0]
-    assert [archive.fetch_until(found, point, tmp_path) for point in points] == [0, 0, 20]
+    for second in (15, 20):
+        with pytest.raises(NeedsOperator, match="the archive does not know"):
+            archive.fetch_until(found, Point(NOON + second), tmp_path)
+    assert archive.fetch_until(found, Point(NOON + 21), tmp_path) == 20
 
 
 def set_aside(store: FakeStore) -> None:
@@ -676,7 +679,7 @@ def test_restore_goes_to_a_time_or_a_revision(bench, store, tmp_path):
     )
     act(b, state, "restore", time="2026-01-02 13:00:24+01:00")
     names, arguments = b.engine.replayed
-    assert arguments == [f"--to-time={format_time(NOON + 24)}"]
+    assert arguments == ["--to-revision=23"]
     assert names == [name_segment(11, 20), name_segment(21, 30)]
     b.engine.scratch = tmp_path / "verified"
     b.engine.scratch.mkdir()
@@ -828,8 +831,8 @@ def test_a_later_history_does_not_answer_for_a_time_before_it(bench, store, is_n
     rebuild(store, 30, (31, 70))
     b.engine.store = place_in(state, store)
     words = {"id": min(b.engine.store.places)} if is_named else {}
-    act(b, state, "restore", time=format_time(NOON + 50), **words)
-    assert b.engine.replayed[0][-1] == name_segment(21, 30), "the replay says where that ends"
+    with pytest.raises(testing.ActionFailed, match="after the last archived change, revision 30 "):
+        act(b, state, "restore", time=format_time(NOON + 50), **words)
 
 
 def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild(bench, store):
@@ -939,12 +942,8 @@ def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):
     assert act(b, state, "list-snapshots")["restorable"].startswith("not with this snapshot-key")
 
 
-@pytest.mark.parametrize(
-    ("second", "is_late", "is_snapshot"), [(15, False, True), (21, False, True), (15, True, False)]
-)
-def test_a_time_before_the_first_archived_change_is_the_snapshot(
-    bench, store, second, is_late, is_snapshot
-):
+@pytest.mark.parametrize(("second", "is_late"), [(15, False), (21, False), (15, True)])
+def test_a_time_before_the_first_archived_change_is_the_snapshot(bench, store, second, is_late):
     """On a quiet cluster that change may be the very mistake."""
     b, state = related(bench)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
@@ -956,8 +955,12 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(
     store.places["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_place(1, 20, 20)
     b.engine.store = place_in(state, store)
     when = format_time(NOON + second)
-    act(b, state, "restore", time=when)
-    assert b.engine.replayed[1] == ["--to-revision=20" if is_snapshot else f"--to-time={when}"]
+    if is_late:
+        with pytest.raises(testing.ActionFailed, match="the archive does not know"):
+            act(b, state, "restore", time=when)
+    else:
+        act(b, state, "restore", time=when)
+        assert b.engine.replayed[1] == ["--to-revision=20"]
 
 
 @pytest.mark.parametrize("is_named", [False, True])
@@ -983,7 +986,7 @@ def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(benc
     snapshot_id = f"{name_own_folder(state)}/etcd-snapshot-2026-01-02-00.00.02.tar.gz"
     b.engine.store.made[snapshot_id] = when = format_time(NOON + made)
     act(b, state, "restore", time=when)
-    assert b.engine.replayed[1] == [f"--to-time={when}"]
+    assert b.engine.replayed[1] == [f"--to-revision={made - 1}"]
     assert name_segment(1, 10) in b.engine.replayed[0]
     with pytest.raises(testing.ActionFailed, match="is from before that"):
         act(b, state, "restore", time=when, id=snapshot_id)
@@ -994,8 +997,8 @@ def test_a_copied_bucket_goes_back_to_times_before_the_copy(bench, store):
     b.engine.store = place_in(state, store)
     b.engine.store.made = dict.fromkeys(b.engine.store.places, format_time(NOON + 86_400))
     assert act(b, state, "list-snapshots")["restorable"].startswith("2026-01-02 00:00:01 UTC")
-    act(b, state, "restore", time=(when := format_time(NOON + 15)))
-    assert b.engine.replayed[1] == [f"--to-time={when}"]
+    act(b, state, "restore", time=format_time(NOON + 15))
+    assert b.engine.replayed[1] == ["--to-revision=14"]
     assert name_segment(1, 10) in b.engine.replayed[0], "the later one's name is too early"
 
 

@@ -89,9 +89,7 @@ class Past:
             with open_sparing(source) as stream:
                 archive.fetch_snapshot(chosen, stream)
             try:
-                revision = archive.fetch_until(chosen, point, changes)
-                time = format_time(point.second)
-                until = f"--to-revision={revision}" if revision else f"--to-time={time}"
+                until = f"--to-revision={archive.fetch_until(chosen, point, changes)}"
                 later, is_unchecked = self._workload.replay_changes(source, changes, [until])
             except NeedsOperator as need:
                 reason = str(need).replace(f"{changes}/", "").replace(str(changes), "the archive")

@@ -159,7 +159,7 @@ def _is_within(one: Restorable, later: Restorable) -> bool:
 def list_candidates(continued: Sequence[Restorable], point: Point) -> list[Restorable]:
     """Return from where a point may be reached, the best first.
 
-    The changes need not reach that far: their replay says where they end.
+    The changes need not reach that far: who fetches them hears where they end.
 
     Args:
         continued: the snapshots, the newest first, each with its histories in their order.

@@ -54,7 +54,8 @@ from etcdwire.changes.segments import (
     parse_name,
 )
 from kvclient.archive.chain import find_chain, find_end
-from kvclient.archive.folder import list_spans
+from kvclient.archive.errors import ArchiveError
+from kvclient.archive.folder import History, list_spans
 from kvclient.archive.times import format_time
 
 LOOKED_AT: Final = 20
@@ -386,10 +387,12 @@ class ArchiveStore:
         self._objects.get(found.base.snapshot_id, stream, self._key)
 
     def fetch_until(self, found: Restorable, point: Point, target: Path) -> int:
-        """Write the segments up to a point; return its revision, or 0 if their replay has to find it.
+        """Write the segments up to a point; return its revision.
+
+        No time is left to the engine: an attached one of an earlier release trusts a clock that was ahead.
 
         Raises:
-            NeedsOperator: as `fetch`, or the archiver's clock had that time twice.
+            NeedsOperator: as `fetch`, or the archive does not know the revision of that time.
         """
         self.fetch(found, target, revision=point.revision, second=point.second)
         if point.revision:
@@ -397,7 +400,12 @@ class ArchiveStore:
         before = max(found.base.revision, find_end(list_spans(target)[:-1]))
         with closing(self._read_moments(found.history, before)) as moments:
             demand_one_pass(moments, point.second, before)
-        return found.base.revision if _is_state_at(found.base, point.second, target) else 0
+        if _is_state_at(found.base, point.second, target):
+            return found.base.revision
+        try:
+            return History(target, found.base.revision).find_revision(point.second)
+        except ArchiveError as error:
+            raise NeedsOperator(str(error)) from None
 
     def _read_moments(self, history: str, revision: int) -> Generator[Moment, None, None]:
         """Give the times of the segments after a revision, up to one that cannot be read."""
