@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 from pathlib import Path
 from typing import Final
@@ -13,6 +14,7 @@ from raftkv.disk_answers import sync
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import read_log
+from raftkvctl.offline.whole_members import demand_free, making_member
 from raftkvctl.options import UsageError
 
 ATTEMPTS: Final = 3
@@ -36,6 +38,10 @@ class Place:
         return self.wal_dir or self.data_dir / "member" / "wal"
 
 
+class _TrimmedError(Exception):
+    """The member has trimmed its log while it was copied."""
+
+
 def copy_member(source: Place, target: Place) -> None:
     """Copy the store, then the log: the log is never older, so that nothing is missing between.
 
@@ -45,67 +51,62 @@ def copy_member(source: Place, target: Place) -> None:
     Raises:
         UsageError: there is no member, the target exists, or the member trims its log faster than
             it can be copied.
+        OSError: another command is writing the target, or a file cannot be read or written.
     """
     if not (source.store / "data.mdb").exists():
         raise UsageError(f"{source.data_dir}: no member of raftkvd lives here")
-    for directory in (target.store.parent, target.log):
-        if directory.exists():
-            raise UsageError(f"{directory} exists: choose another directory or move it away")
+    if not source.log.is_dir() or not list_segments(source.log):
+        raise UsageError(f"{source.log}: there is no log: give the member's --wal-dir")
+    demand_free(target.store.parent, target.log)
     for _ in range(ATTEMPTS):
-        try:
-            _copy(source, target)
-        except FileNotFoundError:
-            pass  # a segment was trimmed while it was copied
-        else:
-            if _is_whole(target):
-                _make_durable(target)
-                return
-        _remove(target)
+        with contextlib.suppress(_TrimmedError), making_member(target.data_dir, target.log) as new:
+            store, log = new.directory / "store", new.make_log_dir()
+            _copy(source, store, log)
+            if not _is_whole(store, log):
+                raise _TrimmedError
+            _make_durable(store, log)
+            return
     raise UsageError(
         f"{source.log}: the log was trimmed while it was copied, {ATTEMPTS} times: "
         "stop the member, or save a snapshot instead"
     )
 
 
-def _copy(source: Place, target: Place) -> None:
-    target.store.mkdir(parents=True, mode=0o700)
-    target.log.mkdir(parents=True, mode=0o700)
+def _copy(source: Place, store: Path, log: Path) -> None:
+    store.mkdir(mode=0o700)
     try:
         environment = Environment(source.store, readonly=True)
         try:
-            environment.copy_to(target.store)
+            environment.copy_to(store)
         finally:
             environment.close()
     except BackendError as error:
         raise UsageError(str(error)) from None
     for segment in list_segments(source.log):
-        shutil.copyfile(segment, target.log / segment.name)
-        (target.log / segment.name).chmod(0o600)
+        try:
+            shutil.copyfile(segment, log / segment.name)
+        except FileNotFoundError:
+            raise _TrimmedError from None
+        (log / segment.name).chmod(0o600)
     incarnation = source.store.parent / "incarnation"
     if incarnation.exists():
-        shutil.copyfile(incarnation, target.store.parent / "incarnation")
+        shutil.copyfile(incarnation, store.parent / "incarnation")
 
 
-def _is_whole(target: Place) -> bool:
+def _is_whole(store: Path, log: Path) -> bool:
     """Whether the log begins no later than the store ends."""
     try:
-        contents, _, _ = read_log(target.log)
+        contents, _, _ = read_log(log)
     except LogError as error:
         raise UsageError(str(error)) from None
-    return contents.start_index <= read_position(target.store / "data.mdb")[0]
+    return contents.start_index <= read_position(store / "data.mdb")[0]
 
 
-def _make_durable(target: Place) -> None:
+def _make_durable(store: Path, log: Path) -> None:
     """Who has a backup may go on to destroy the original: neither LMDB nor ``shutil`` syncs a copy."""
-    folders = (target.store, target.log, target.store.parent)
-    for folder in folders:
+    for folder in (store, log, store.parent):
         for path in filter(Path.is_file, folder.iterdir()):
             with path.open("rb") as file:
                 sync(file.fileno())
-    for folder in (*folders, target.data_dir, target.data_dir.parent, target.log.parent):
+    for folder in (store, log, log.parent):
         sync_directory(folder)
-
-
-def _remove(target: Place) -> None:
-    shutil.rmtree(target.store.parent, ignore_errors=True)
-    shutil.rmtree(target.log, ignore_errors=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -29,7 +28,6 @@ from raftkv.member_ids import restored_cluster_id
 from raftkv.replica.codecs.replica_state import founding_state
 from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import bootstrap_hard_state
-from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.replay import Continuation, follow, write_replayed
 from raftkv.snapshot.restore import RowWriter, import_file
@@ -38,6 +36,7 @@ from raftkv.values import ClusterId, Member, MemberId
 from raftkvctl.offline.live_keys import count_live_keys
 from raftkvctl.offline.static_cluster import parse_static_cluster
 from raftkvctl.offline.whole_files import making
+from raftkvctl.offline.whole_members import NewMember, demand_free, making_member
 from raftkvctl.options import UsageError
 from raftkvctl.progress import Progress, with_progress
 
@@ -135,9 +134,7 @@ def restore(
             f"--initial-cluster gives {target.name} the URLs {','.join(mine[0].peer_urls)}, but "
             f"--initial-advertise-peer-urls is {target.advertise_peer_urls}: make them equal",
         )
-    for directory in (target.data_dir / "member", target.log_dir):
-        if directory.exists():
-            raise UsageError(f"{directory} exists: choose another directory or move it away")
+    demand_free(target.data_dir / "member", target.log_dir)
     try:
         if not skip_hash_check:
             check_hash(path)
@@ -145,16 +142,9 @@ def restore(
         fill = partial(
             import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
         )
-        _write(fill, target, cluster_id, mine[0].member_id, members)
-    except (DamagedDatabaseError, StorageError, ArchiveError, OSError, KeyboardInterrupt) as error:
-        for directory in (
-            target.data_dir / UNFINISHED,
-            target.data_dir / "member",
-            target.log_dir,
-        ):
-            shutil.rmtree(directory, ignore_errors=True)
-        if isinstance(error, OSError | KeyboardInterrupt):
-            raise
+        with making_member(target.data_dir, target.log_dir) as new:
+            _write(fill, new, cluster_id, mine[0].member_id, members)
+    except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
 
 
@@ -234,21 +224,12 @@ class _SummedRows:
 
 def _write(
     fill: Callable[[RowWriter], object],
-    target: Target,
+    new: NewMember,
     founded_id: ClusterId,
     member_id: MemberId,
     members: list[Member],
 ) -> None:
-    """Half a directory would be taken for a whole one, and its cluster be empty: it has another name
-    until it is complete. That name is durable first: without it a member would found an empty cluster
-    after a power cut.
-    """
-    target.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    unfinished = target.data_dir / UNFINISHED
-    shutil.rmtree(unfinished, ignore_errors=True)
-    unfinished.mkdir(mode=0o700)
-    _sync_names(target)
-    environment = Environment(unfinished / "store", readahead=True)
+    environment = Environment(new.directory / "store", readahead=True)
     number = schema.encode_number
     index, term, state = founding_state(members)
     try:
@@ -268,8 +249,6 @@ def _write(
         prepare_index(environment, partial(Progress().tell, "{:,} of {:,} rows indexed"))
     finally:
         environment.close()
-    log_dir = _place_log(target)
-    log_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     first = Persist(
         sequence=1,
         hard_state=bootstrap_hard_state(len(members)),
@@ -278,21 +257,5 @@ def _write(
         must_sync=True,
         reset_to=(index, term),
     )
-    create_log(log_dir, Metadata(cluster_id, member_id), first)
-    for directory in (unfinished / "store", unfinished):
-        sync_directory(directory)
-    unfinished.rename(target.data_dir / "member")
-    _sync_names(target)
-
-
-def _place_log(target: Target) -> Path:
-    """Where the log is written: one within the member's directory gets its name together with that."""
-    log_dir, member = target.log_dir.resolve(), (target.data_dir / "member").resolve()
-    if log_dir.is_relative_to(member):
-        return target.data_dir / UNFINISHED / log_dir.relative_to(member)
-    return target.log_dir
-
-
-def _sync_names(target: Target) -> None:
-    for directory in (target.data_dir, target.data_dir.parent):
-        sync_directory(directory)
+    create_log(new.make_log_dir(), Metadata(cluster_id, member_id), first)
+    sync_directory(new.directory / "store")

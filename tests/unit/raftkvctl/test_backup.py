@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from contextlib import closing
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.log.wal import Wal
-from raftkv.server.disks.data_dir import found_cluster, next_incarnation
+from raftkv.server.disks.data_dir import found_cluster, has_member, next_incarnation
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkvctl.offline.backup import Place, copy_member
@@ -40,3 +41,38 @@ def test_no_copy_is_left_whose_log_begins_behind_its_store(tmp_path: Path) -> No
     with pytest.raises(UsageError, match="the log was trimmed while it was copied"):
         copy_member(Place(config.data_dir), Place(tmp_path / "copy"))
     assert not (tmp_path / "copy" / "member").exists()
+
+
+class KilledError(BaseException):
+    """The process ended."""
+
+
+@pytest.mark.parametrize("end", [KilledError(), OSError(errno.ENOSPC, "full")])
+@pytest.mark.parametrize("step", ["lmdb.open", "shutil.copyfile", "os.fsync"])
+def test_no_member_starts_on_half_a_backup_and_it_can_be_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str, end: BaseException
+) -> None:
+    source, copy = tmp_path / "source", tmp_path / "copy"
+    found_cluster(check(flags.read(["--data-dir", str(source)], {})))
+    config = check(flags.read(["--data-dir", str(copy)], {}))
+
+    def fail(*_: object, **__: object) -> None:
+        raise end
+
+    with monkeypatch.context() as patch:
+        patch.setattr(step, fail)
+        with pytest.raises((KilledError, OSError, UsageError)):
+            copy_member(Place(source), Place(copy))
+    if isinstance(end, KilledError):
+        with pytest.raises(flags.ConfigError, match="interrupted, or a backup"):
+            has_member(config)
+    else:
+        assert list(copy.iterdir()) == []
+    copy_member(Place(source), Place(copy))
+    assert has_member(config)
+
+
+def test_a_log_that_is_elsewhere_does_not_count_as_trimmed(tmp_path: Path) -> None:
+    found_cluster(check(flags.read([f"--data-dir={tmp_path}/a", f"--wal-dir={tmp_path}/b"], {})))
+    with pytest.raises(UsageError, match="give the member's --wal-dir"):
+        copy_member(Place(tmp_path / "a"), Place(tmp_path / "copy"))

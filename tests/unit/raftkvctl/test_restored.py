@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import sys
 from collections.abc import Callable
@@ -106,7 +107,7 @@ def write_snapshot(path: Path, value: bytes, lease_s: int = 60) -> Path:
     return path
 
 
-@pytest.mark.parametrize("place", ["member/wal", "member/log", "wal"])
+@pytest.mark.parametrize("place", ["member/wal", "member/log", "wal", "."])
 def test_a_log_may_be_named_within_the_data_directory(tmp_path: Path, place: str) -> None:
     data_dir = tmp_path / "data"
     target = restore.Target("default", data_dir, data_dir / place, f"default={URL}", "token", URL)
@@ -203,3 +204,63 @@ def test_the_log_of_a_restore_does_not_admit_the_former_store(tmp_path: Path) ->
     restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)
     with pytest.raises(ConfigError, match="give both directories that it wrote"):
         open_files(config, StartProgress())
+
+
+def pause_in(
+    function: Callable[..., object],
+    line: int,
+    work: Callable[[], object],
+    then: Callable[[], object],
+) -> bool:
+    """Work, and do something else before a line of a function; whether it came so far."""
+    lines = count(1)
+
+    def trace(frame: FrameType, event: str, _: object) -> object:
+        if frame.f_code is not function.__code__:
+            return None
+        if event == "line" and next(lines) == line:
+            then()
+        return trace
+
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(None)
+    return next(lines) > line
+
+
+@pytest.mark.parametrize("function", [restore.restore, restore._write])
+@pytest.mark.parametrize("shared", ["data", "log", "both"])
+def test_of_two_restores_at_once_one_succeeds_and_its_member_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, function: Callable[..., object], shared: str
+) -> None:
+    monkeypatch.setattr("raftkv.log.limits.SEGMENT_BYTES", 1 << 16)
+    snapshot = write_snapshot(tmp_path / "snapshot", b"1")
+    restored: list[restore.Target] = []
+
+    def work(folder: Path, name: str) -> None:
+        data_dir = folder / (name if shared == "log" else "data")
+        wal_dir = None if shared == "data" else folder / "wal"
+        target = restore.Target(name, data_dir, wal_dir, f"{name}={URL}", "token", URL)
+        with contextlib.suppress(UsageError, OSError):
+            restore.restore(snapshot, target, skip_hash_check=True)
+            restored.append(target)
+
+    for line in count(1):
+        folder = tmp_path / str(line)
+        if not pause_in(function, line, partial(work, folder, "a"), partial(work, folder, "b")):
+            break
+        winner = restored.pop()
+        assert restored == [], line
+        facts = member_directory.inspect(winner.data_dir, winner.wal_dir)
+        assert (facts.members[0].name, facts.revision) == (winner.name, 2), line
+    assert line > 10
+
+
+def test_a_refused_snapshot_leaves_the_mark_of_an_interrupted_restore(tmp_path: Path) -> None:
+    (tmp_path / "member.part").mkdir()
+    target = restore.Target("default", tmp_path, None, f"default={URL}", "token", URL)
+    with pytest.raises(UsageError, match="missing hash"):
+        restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=False)
+    assert (tmp_path / "member.part").exists()

@@ -123,8 +123,9 @@ def has_member(config: Config) -> bool:
     has_store = (store / "data.mdb").exists()
     if (config.data_dir / UNFINISHED).exists() and not has_store:
         raise ConfigError(
-            f"--data-dir {config.data_dir}: a restore into it was interrupted: run `raftkvctl snapshot "
-            f"restore` again, or delete {UNFINISHED} there to begin with an empty cluster",
+            f"--data-dir {config.data_dir}: a restore into it was interrupted, or a backup: run "
+            f"`raftkvctl snapshot restore` or `backup` again, or delete {UNFINISHED} there to begin "
+            "with an empty cluster",
         )
     if has_log and not has_store:
         raise ConfigError(

@@ -1,0 +1,113 @@
+"""Members' directories that get their name only when they are whole."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from raftkv.log.segment import sync_directory
+from raftkv.server.disks.snapshots.leftovers import UNFINISHED
+from raftkvctl.options import UsageError
+
+
+def demand_free(*directories: Path) -> None:
+    """Refuse to replace anything.
+
+    Raises:
+        UsageError: one of them exists.
+    """
+    for directory in directories:
+        if os.path.lexists(directory):
+            raise UsageError(f"{directory} exists: choose another directory or move it away")
+
+
+class NewMember:
+    """A member's directory that is being written."""
+
+    def __init__(self, data_dir: Path, log_dir: Path) -> None:
+        self.directory = data_dir / UNFINISHED
+        self._data_dir = data_dir
+        self._log_dir = log_dir
+        self._made: list[Path] = []
+
+    def begin(self) -> None:
+        """The name is durable first: without it a member would found an empty cluster after a power cut."""
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir(mode=0o700)
+        self._made.append(self.directory)
+        self._sync_names()
+
+    def make_log_dir(self) -> Path:
+        """Where the log is written: one within the member's directory gets its name together with that.
+
+        Raises:
+            FileExistsError: another command has taken it meanwhile.
+        """
+        log_dir, member = self._log_dir.resolve(), (self._data_dir / "member").resolve()
+        if log_dir.is_relative_to(member):
+            log_dir = self.directory / log_dir.relative_to(member)
+        if not self.directory.resolve().is_relative_to(log_dir.resolve()):  # else made with that
+            log_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            log_dir.mkdir(mode=0o700)
+            self._made.append(log_dir)
+        return log_dir
+
+    def finish(self) -> None:
+        """Give it its name; all that is in it has been synced."""
+        sync_directory(self.directory)
+        self._made.append(self.directory.rename(self._data_dir / "member"))
+        self._sync_names()
+
+    def remove(self) -> None:
+        """Remove what this command has made, and nothing of another's."""
+        for directory in reversed(self._made):
+            shutil.rmtree(directory, ignore_errors=True)
+
+    def _sync_names(self) -> None:
+        for directory in (self._data_dir, self._data_dir.parent):
+            sync_directory(directory)
+
+
+@contextlib.contextmanager
+def making_member(data_dir: Path, log_dir: Path) -> Iterator[NewMember]:
+    """A directory to fill and sync; it becomes the member's unless the block fails.
+
+    Half a directory would be taken for a whole one, and its cluster be empty: no member starts beside
+    an unfinished one. One command at a time has it: else one would put the other's half in place.
+
+    Raises:
+        UsageError: there is a member's directory.
+        OSError: another command is writing one, or it cannot be made.
+    """
+    data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with _locked(data_dir):
+        demand_free(data_dir / "member")
+        new = NewMember(data_dir, log_dir)
+        try:
+            new.begin()
+            yield new
+            new.finish()
+        except (Exception, KeyboardInterrupt):
+            new.remove()
+            raise
+
+
+@contextlib.contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(
+                f"another command is writing {directory}: wait, or choose another directory"
+            ) from None
+        except OSError:
+            pass  # some file systems have no locks
+        yield
+    finally:
+        os.close(descriptor)
