@@ -34,7 +34,8 @@ def making(target: Path) -> Iterator[Path]:
                 f"another command is writing {target}: wait, or name another file"
             ) from None
         except OSError:
-            pass  # such as a lock that another user's command left when it was killed
+            # No lock is to be had: it is another user's, say, or its name is too long.
+            partial_file = target.with_name(f"{target.name[:50]}.{os.urandom(8).hex()}.part")
         partial_file.unlink(missing_ok=True)
         stack.callback(partial_file.unlink, missing_ok=True)
         yield partial_file
@@ -47,6 +48,7 @@ def _locked(path: Path) -> Iterator[None]:
 
     Raises:
         BlockingIOError: another process holds it, or has just removed the file.
+        OSError: it cannot be locked.
     """
     with os.fdopen(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_NOFOLLOW, 0o600), "wb") as file:
         try:
@@ -55,8 +57,9 @@ def _locked(path: Path) -> Iterator[None]:
                 raise FileNotFoundError  # noqa: TRY301 - as if no other had taken its place
         except (BlockingIOError, FileNotFoundError):
             raise BlockingIOError from None
-        except OSError:
-            pass  # some file systems have no locks
+        except OSError:  # some file systems have no locks
+            path.unlink(missing_ok=True)
+            raise
         try:
             yield
         finally:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 
 from etcdwire import messages as m
 from raftkvctl.__main__ import run
+from raftkvctl.offline.whole_files import making
 from tests.kit.strict_server import Line, StrictServer
 
 
@@ -86,3 +88,15 @@ def test_a_second_command_leaves_the_file_of_the_first_alone(
     assert (codes, file.read_text()) == ([1], "whole")
     assert f"another command is writing {file}" in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == [file]
+
+
+@pytest.mark.parametrize("name", ["locked", "x" * 248, "x" * 255], ids=len)
+def test_commands_that_get_no_lock_share_no_file(tmp_path: Path, name: str) -> None:
+    (tmp_path / "locked.part.lock").mkdir()  # cannot be opened, as that of another user
+    with making(tmp_path / name) as first:
+        first.write_text("whole")
+        with contextlib.suppress(KeyboardInterrupt), making(tmp_path / name) as second:
+            second.write_text("half")
+            raise KeyboardInterrupt
+    assert (tmp_path / name).read_text() == "whole"
+    assert not list(tmp_path.glob("*.part"))
