@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -135,15 +137,17 @@ def restore(
             f"--initial-advertise-peer-urls is {target.advertise_peer_urls}: make them equal",
         )
     demand_free(target.data_dir / "member", target.log_dir)
+    tell = partial(Progress().tell, "{:,} rows restored")
+    fill = partial(
+        import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
+    )
     try:
-        if not skip_hash_check:
-            check_hash(path)
-        tell = partial(Progress().tell, "{:,} rows restored")
-        fill = partial(
-            import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
-        )
-        with making_member(target.data_dir, target.log_dir) as new:
-            _write(fill, new, cluster_id, mine[0].member_id, members)
+        with _watching(path) as demand_unchanged:
+            if not skip_hash_check:
+                check_hash(path)
+            with making_member(target.data_dir, target.log_dir) as new:
+                _write(fill, new, cluster_id, mine[0].member_id, members)
+                demand_unchanged()
     except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
 
@@ -184,14 +188,39 @@ def replay(path: Path, target: Path, continuation: Continuation) -> None:
         UsageError: a damaged snapshot, or changes that do not continue it.
         OSError: a file cannot be read or written.
     """
-    if target.exists():
-        raise UsageError(f"{target} exists: name a file to make")
+    _demand_new(target)
+    if path.resolve() == target.parent.resolve() / f"{target.name}.part":
+        raise UsageError(f"{path} is the name of {target} while it is made: name another file")
     try:
-        check_hash(path)
-        with making(target) as partial_file:
-            write_replayed(path, partial_file, continuation)
+        with _watching(path) as demand_unchanged:
+            check_hash(path)
+            with making(target) as partial_file:
+                write_replayed(path, partial_file, continuation)
+                demand_unchanged()
+                _demand_new(target)  # another command may have made it meanwhile
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
+
+
+def _demand_new(target: Path) -> None:
+    if target.exists():
+        raise UsageError(f"{target} exists: name a file to make")
+
+
+@contextmanager
+def _watching(path: Path) -> Iterator[Callable[[], None]]:
+    """A check that nobody has written into a file: its hash says nothing of what was read later."""
+    with path.open("rb") as file:
+        before = os.fstat(file.fileno())
+
+        def demand_unchanged() -> None:
+            now = os.fstat(file.fileno())
+            if (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
+                raise UsageError(
+                    f"{path} changed while it was read: use a file that nobody writes"
+                )
+
+        yield demand_unchanged
 
 
 class _NoRows:
