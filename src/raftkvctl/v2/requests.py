@@ -51,17 +51,24 @@ def request(
 ) -> tuple[int, Any]:
     """(HTTP status, parsed body) from the first endpoint that answers.
 
+    A read also passes one that has trouble of its own, such as a member without a leader.
+
     Raises:
         V2CommandError: no member answers, or a write was sent and its answer is lost.
     """
     problem = ""
+    answer: tuple[int, Any] | None = None
     for endpoint in map(options.url_of, options.endpoints):
         try:
-            return request_one(options, endpoint, method, path, body, content_type, timeout_s)
+            answer = request_one(options, endpoint, method, path, body, content_type, timeout_s)
+            if method != "GET" or answer[0] < 500:
+                break
         except Unavailable as error:
             problem = str(error)
         except (OSError, http.client.HTTPException) as error:
             problem = f"{endpoint}: {error}"
+    if answer is not None:
+        return answer
     raise V2CommandError(
         f"client: etcd cluster is unavailable or misconfigured; error: {problem}", 1
     )
@@ -90,7 +97,7 @@ def request_one(
     if options.username:
         pair = f"{options.username}:{options.password}".encode()
         headers["Authorization"] = "Basic " + base64.b64encode(pair).decode()
-    may_have_written = False
+    may_have_written, status = False, 0
     try:
         connection.connect()
         if is_wait:
@@ -98,10 +105,11 @@ def request_one(
         may_have_written = method != "GET"
         connection.request(method, path, body or None, headers)
         answer = connection.getresponse()
+        status = answer.status
         try:
             data = answer.read()
         except (OSError, http.client.HTTPException):
-            if not (is_wait and answer.status == 200 and answer.headers.get(INDEX)):
+            if not (is_wait and status == 200 and answer.headers.get(INDEX)):
                 raise
             data = b""
         found = json.loads(data, object_hook=_Document) if data.strip() else _Document()
@@ -109,7 +117,7 @@ def request_one(
             raise ValueError  # noqa: TRY004, TRY301 - as what is no JSON at all
         if answer.headers.get("X-Etcd-Index"):
             found[INDEX] = int(answer.headers["X-Etcd-Index"])
-        return answer.status, found
+        return status, found
     except (OSError, http.client.HTTPException) as error:
         is_refused = isinstance(error, ssl.SSLError) and is_permanent_tls_problem(error)
         if is_refused or not may_have_written:
@@ -117,6 +125,8 @@ def request_one(
         text = f"{endpoint}: {error}; the change may have been made: look before you repeat it"
         raise V2CommandError(text, 1) from None
     except ValueError:
+        if status >= 500 and not may_have_written:  # the page of a load balancer
+            raise http.client.HTTPException(f"HTTP status {status}") from None
         raise V2CommandError(f"{endpoint} does not serve the v2 API (--enable-v2)", 1) from None
     finally:
         connection.close()

@@ -134,3 +134,20 @@ def test_cluster_health_goes_on_in_an_outage(member, monkeypatch, capsys) -> Non
     monkeypatch.setattr(time, "sleep", pause)
     assert ask([member.url], "cluster-health --forever") == 130
     assert capsys.readouterr().out.count("cluster is unavailable") == 2
+
+
+NO_LEADER = whole(500, b'{"errorCode": 301, "message": "During Leader Election", "index": 1}')
+
+
+@pytest.mark.parametrize("trouble", [NO_LEADER, whole(502, b"<html>"), whole(503, b"")])
+def test_only_a_read_passes_an_endpoint_in_trouble(member, trouble: bytes) -> None:
+    member.answers = [trouble, WHOLE, trouble, WHOLE]
+    assert ask([member.url, member.url], "get --quorum k") == 0
+    assert ask([member.url, member.url], "set k v") != 0
+    assert member.asked == ["GET", "GET", "PUT"]
+
+
+def test_trouble_is_reported_if_no_other_endpoint_answers(member, capsys) -> None:
+    member.answers = [NO_LEADER, b""]
+    assert ask([member.url, member.url], "get --quorum k") == 4
+    assert "301: During Leader Election" in capsys.readouterr().err
