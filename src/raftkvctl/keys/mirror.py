@@ -140,7 +140,7 @@ class Mirror:
 
         Raises:
             CompactedError: the source forgot changes that were not copied yet.
-            KvClientError: one of the two refuses, cannot be reached at the start, or leaves a request
+            KvClientError: one of the two refuses, cannot be reached at the start, or leaves a write
                 without an answer.
         """
         start_revision = start_revision if start_revision > 1 else self.copy_base() + 1
@@ -160,9 +160,8 @@ class Mirror:
         revision = 0
         while True:
             request = m.RangeRequest(key, end, PAGE_KEYS, revision)
-            answer = self._ask(
-                partial(self._source.call, b"/etcdserverpb.KV/Range", request, m.RangeResponse)
-            )
+            read = partial(self._source.call, b"/etcdserverpb.KV/Range", request, m.RangeResponse)
+            answer = self._ask(read, is_write=False)
             if not revision and answer.header is not None:
                 revision = answer.header.revision
             for row in answer.kvs:
@@ -172,7 +171,7 @@ class Mirror:
                 return revision
             key = answer.kvs[-1].key + b"\0"
 
-    def _ask(self, call: Callable[[], T]) -> T:
+    def _ask(self, call: Callable[[], T], *, is_write: bool = True) -> T:
         """Outlast an outage, once both clusters have answered.
 
         A write that may have arrived is not repeated: the first one could be applied after later ones.
@@ -182,7 +181,11 @@ class Mirror:
             try:
                 return call()
             except Unavailable as error:
-                if error.is_ambiguous or error.is_permanent or not self.copied_count:
+                if (
+                    (is_write and error.is_ambiguous)
+                    or error.is_permanent
+                    or not self.copied_count
+                ):
                     raise
                 if not is_said:
                     print(f"{error}\nThe mirror waits until it answers.", file=sys.stderr)
