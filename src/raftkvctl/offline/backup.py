@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import shutil
 from pathlib import Path
 from typing import Final
@@ -11,6 +10,7 @@ from etcdwire.data_classes import frozen
 from raftkv.backend.environment import Environment, read_position
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.disk_answers import sync
+from raftkv.log.errors import Corruption
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import read_log
@@ -49,8 +49,8 @@ def copy_member(source: Place, target: Place) -> None:
     member knew. The member may run meanwhile.
 
     Raises:
-        UsageError: there is no member, the target exists, or the member trims its log faster than
-            it can be copied.
+        UsageError: there is no member, the target exists, or the member's log is damaged or changes
+            faster than it can be copied.
         OSError: another command is writing the target, or a file cannot be read or written.
     """
     if not (source.store / "data.mdb").exists():
@@ -59,17 +59,20 @@ def copy_member(source: Place, target: Place) -> None:
         raise UsageError(f"{source.log}: there is no log: give the member's --wal-dir")
     demand_free(target.store.parent, target.log)
     for _ in range(ATTEMPTS):
-        with contextlib.suppress(_TrimmedError), making_member(target.data_dir, target.log) as new:
-            store, log = new.directory / "store", new.make_log_dir()
-            _copy(source, store, log)
-            if not _is_whole(store, log):
-                raise _TrimmedError
-            _make_durable(store, log)
-            return
-    raise UsageError(
-        f"{source.log}: the log was trimmed while it was copied, {ATTEMPTS} times: "
-        "stop the member, or save a snapshot instead"
-    )
+        try:
+            with making_member(target.data_dir, target.log) as new:
+                store, log = new.directory / "store", new.make_log_dir()
+                _copy(source, store, log)
+                _demand_whole(store, log)
+                _make_durable(store, log)
+                return
+        except _TrimmedError:
+            problem = f"the log was trimmed while it was copied, {ATTEMPTS} times"
+        except Corruption as error:  # also a copy that the member's writes have overtaken
+            problem = f"the log is damaged, or is written faster than it is copied ({error})"
+        except LogError as error:
+            raise UsageError(str(error)) from None
+    raise UsageError(f"{source.log}: {problem}: stop the member, or save a snapshot instead")
 
 
 def _copy(source: Place, store: Path, log: Path) -> None:
@@ -83,8 +86,8 @@ def _copy(source: Place, store: Path, log: Path) -> None:
     except BackendError as error:
         raise UsageError(str(error)) from None
     for segment in list_segments(source.log):
-        try:
-            shutil.copyfile(segment, log / segment.name)
+        try:  # read at once: a slow target would give the member time to write behind the copy
+            (log / segment.name).write_bytes(segment.read_bytes())
         except FileNotFoundError:
             raise _TrimmedError from None
         (log / segment.name).chmod(0o600)
@@ -93,13 +96,10 @@ def _copy(source: Place, store: Path, log: Path) -> None:
         shutil.copyfile(incarnation, store.parent / "incarnation")
 
 
-def _is_whole(store: Path, log: Path) -> bool:
-    """Whether the log begins no later than the store ends."""
-    try:
-        contents, _, _ = read_log(log)
-    except LogError as error:
-        raise UsageError(str(error)) from None
-    return contents.start_index <= read_position(store / "data.mdb")[0]
+def _demand_whole(store: Path, log: Path) -> None:
+    """The log begins no later than the store ends."""
+    if read_log(log)[0].start_index > read_position(store / "data.mdb")[0]:
+        raise _TrimmedError
 
 
 def _make_durable(store: Path, log: Path) -> None:

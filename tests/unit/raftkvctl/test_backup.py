@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -13,7 +13,7 @@ from raftkv.log.wal import Wal
 from raftkv.server.disks.data_dir import found_cluster, has_member, next_incarnation
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
-from raftkvctl.offline.backup import Place, copy_member
+from raftkvctl.offline.backup import ATTEMPTS, Place, copy_member
 from raftkvctl.options import UsageError
 
 
@@ -48,7 +48,7 @@ class KilledError(BaseException):
 
 
 @pytest.mark.parametrize("end", [KilledError(), OSError(errno.ENOSPC, "full")])
-@pytest.mark.parametrize("step", ["lmdb.open", "shutil.copyfile", "os.fsync"])
+@pytest.mark.parametrize("step", ["lmdb.open", "pathlib.Path.write_bytes", "os.fsync"])
 def test_no_member_starts_on_half_a_backup_and_it_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str, end: BaseException
 ) -> None:
@@ -76,3 +76,21 @@ def test_a_log_that_is_elsewhere_does_not_count_as_trimmed(tmp_path: Path) -> No
     found_cluster(check(flags.read([f"--data-dir={tmp_path}/a", f"--wal-dir={tmp_path}/b"], {})))
     with pytest.raises(UsageError, match="give the member's --wal-dir"):
         copy_member(Place(tmp_path / "a"), Place(tmp_path / "copy"))
+
+
+@pytest.mark.parametrize("overtaken_count", [ATTEMPTS - 1, ATTEMPTS])
+def test_a_copy_that_writes_have_overtaken_is_made_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, overtaken_count: int
+) -> None:
+    """It has zeros where the member wrote after they were read."""
+    found_cluster(check(flags.read(["--data-dir", str(tmp_path / "source")], {})))
+    read, holes = Path.read_bytes, [bytes(32)] * overtaken_count
+
+    def read_early(path: Path) -> bytes:
+        return holes.pop() + read(path)[32:] if holes and path.suffix == ".wal" else read(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read_early)
+    is_refused = overtaken_count == ATTEMPTS
+    with pytest.raises(UsageError, match="is damaged, or") if is_refused else nullcontext():
+        copy_member(Place(tmp_path / "source"), Place(tmp_path / "copy"))
+    assert (holes, (tmp_path / "copy" / "member").exists()) == ([], not is_refused)
