@@ -16,6 +16,7 @@ from typing import Any, ClassVar, NoReturn
 from etcdwire import messages as m
 from etcdwire.errors import Code
 from kvclient.async_client import AsyncClient
+from kvclient.connections.failover import ROUND_PAUSE_S
 from kvclient.connections.time_limits import finish
 from kvclient.coordination.blocks import Blocks
 from kvclient.coordination.clocks import lease_time_s
@@ -31,7 +32,7 @@ from kvclient.coordination.recipes import (
 )
 from kvclient.coordination.renewal import Renewal
 from kvclient.coordination.task_turns import TaskTurn
-from kvclient.errors import KvClientError, RequestError
+from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.calls import ask_awaited, take_steps_awaited
 from kvclient.methods.leases import AsyncLeaseCalls, begin_kept, choose_lease_id, end_kept
 from kvclient.methods.limited import AsyncLimitedCalls
@@ -252,12 +253,20 @@ class _Candidate:
             await asyncio.gather(turn, *ends, return_exceptions=True)
 
     async def _become_first(self) -> None:
-        while True:
-            question = find_predecessor(self._prefix, self._revision)
-            before = await ask_awaited(self._client, question)
-            if before is None:
-                return
-            await self._wait_for_deletion(before.key, before.next_revision)
+        """Goes on although nobody answers: its place is there as long as its lease."""
+        closed_count = self._client.closed_count
+        while self._client.closed_count == closed_count:
+            try:
+                question = find_predecessor(self._prefix, self._revision)
+                before = await ask_awaited(self._client, question)
+                if before is None:
+                    return
+                await self._wait_for_deletion(before.key, before.next_revision)
+            except Unavailable:
+                if self._client.closed_count != closed_count:
+                    raise
+                await asyncio.sleep(ROUND_PAUSE_S)
+        raise Unavailable("closed")
 
     async def _wait_for_deletion(self, key: bytes, start_revision: int) -> None:
         async with contextlib.aclosing(
@@ -317,7 +326,7 @@ class AsyncLock(_Candidate):
 
         Raises:
             LockLostError: the lease ended while waiting, or somebody deleted the key.
-            KvClientError: the cluster does not answer.
+            KvClientError: the cluster does not answer before it is in the queue.
         """
         try:
             asker = asyncio.current_task()

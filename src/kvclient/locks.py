@@ -164,8 +164,8 @@ class _Candidate:
                 return revision if is_first else 0
             try:
                 is_first = self._is_first(calls, revision, deadline)
-            except Unavailable as error:
-                if not _may_outlast(error, lease, deadline):
+            except Unavailable:
+                if not _may_outlast(lease, deadline):
                     raise
                 time.sleep(ROUND_PAUSE_S)
             is_over = deadline is not None and time.monotonic() >= deadline
@@ -279,9 +279,13 @@ def _is_late(error: BaseException, deadline: float | None) -> bool:
     )
 
 
-def _may_outlast(error: Unavailable, lease: KeptLease, deadline: float | None) -> bool:
-    """Whether a wait goes on although nobody answers: its place is there as long as its lease."""
-    return not (error.is_permanent or lease.is_lost or _is_late(error, deadline))
+def _may_outlast(lease: KeptLease, deadline: float | None) -> bool:
+    """Whether a wait goes on although nobody answers: its place is there as long as its lease.
+
+    A permanent error may be that of one endpoint, such as a learner, while the others are down.
+    """
+    is_over = deadline is not None and deadline - time.monotonic() <= ROUND_PAUSE_S
+    return not (lease.is_lost or is_over)
 
 
 def wait_for_deletion(client: Client, key: bytes, start_revision: int, timeout_s: float) -> None:

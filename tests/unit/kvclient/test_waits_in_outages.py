@@ -1,0 +1,80 @@
+"""A candidate keeps its place in the queue while nobody answers its looks at it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+import pytest
+
+from etcdwire import messages as m
+from kvclient import AsyncClient, AsyncLock, Client, Lock, Unavailable
+
+OUTAGES = [
+    Unavailable("cannot connect: connection refused"),
+    Unavailable("etcdserver: rpc not supported for learner", is_permanent=True),
+]
+"""The second is what a call reports when a learner is the only endpoint that is up."""
+
+
+class Members:
+    """They take a candidate's key, fail for a while, and then say that it is the first."""
+
+    def __init__(self, outage: Unavailable) -> None:
+        self._failures = [outage] * 2
+
+    def answer(self, request: Any, response: Any) -> Any:
+        header = m.ResponseHeader(revision=7)
+        if isinstance(request, m.LeaseGrantRequest):
+            return m.LeaseGrantResponse(header, request.ID, request.TTL)
+        if isinstance(request, m.TxnRequest):
+            return m.TxnResponse(header, succeeded=True)
+        if not isinstance(request, m.RangeRequest):
+            return response()
+        if self._failures:
+            raise self._failures.pop()
+        return m.RangeResponse(header, [m.KeyValue(b"name/1", 7)])
+
+
+@pytest.mark.parametrize("outage", OUTAGES)
+def test_a_blocking_wait_goes_on(outage: Unavailable) -> None:
+    members = Members(outage)
+
+    class Scripted(Client):
+        def clone(self) -> Client:
+            return self
+
+        def call(self, path: bytes, request: Any, response: Any, **_: Any) -> Any:
+            return members.answer(request, response)
+
+    with contextlib.closing(Lock(Scripted(), "name", 600)) as lock:
+        assert lock.acquire()
+
+
+@pytest.mark.parametrize("outage", OUTAGES)
+def test_a_wait_of_asyncio_goes_on(outage: Unavailable) -> None:
+    members = Members(outage)
+
+    class Scripted(AsyncClient):
+        async def call(self, path: bytes, request: Any, response: Any, **_: Any) -> Any:
+            return members.answer(request, response)
+
+    async def story() -> None:
+        async with AsyncLock(Scripted(), "name", 600) as lock:
+            assert lock.fencing_token == 7
+
+    asyncio.run(story())
+
+
+def test_a_wait_of_asyncio_ends_with_its_client() -> None:
+    members = Members(OUTAGES[0])
+
+    class Scripted(AsyncClient):
+        async def call(self, path: bytes, request: Any, response: Any, **_: Any) -> Any:
+            if isinstance(request, m.RangeRequest):
+                await self.close()
+            return members.answer(request, response)
+
+    with pytest.raises(Unavailable):
+        asyncio.run(AsyncLock(Scripted(), "name", 600).acquire())
