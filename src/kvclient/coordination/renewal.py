@@ -38,6 +38,9 @@ class Renewal:
         return self.left_s(now_s) * endpoint_count / (endpoint_count + 1)
 
     def pause_s(self, now_s: float) -> float:
-        """When to ask next: after a third of its time, and then until nothing is left."""
+        """When to ask next: once a third of its time is gone, and then until nothing is left.
+
+        What the last answer took is part of that third, or the next one would have less time.
+        """
         left_s = self.left_s(now_s)
-        return min(max(min(self.ttl_s / 3, left_s - self.ttl_s / 3), RETRY_S), left_s)
+        return min(max(left_s - self.ttl_s * 2 / 3, RETRY_S), left_s)

@@ -59,6 +59,11 @@ def test_a_lease_is_renewed_in_time_and_given_up_in_time() -> None:
     assert renewal.left_s(109.0) == 8.0
 
 
+@pytest.mark.parametrize("took_s", [0.0, 1.0, 2.5])
+def test_a_slow_answer_takes_no_time_from_the_next_renewal(took_s: float) -> None:
+    assert took_s + Renewal(0.0, 9).pause_s(took_s) == 3.0
+
+
 @pytest.mark.parametrize("endpoint_count", [1, 2, 5])
 def test_a_lease_can_be_renewed_after_every_endpoint_was_silent(endpoint_count: int) -> None:
     renewal = Renewal(100.0, 9)
