@@ -14,7 +14,6 @@ from types import TracebackType
 from typing import Any, ClassVar, NoReturn
 
 from etcdwire import messages as m
-from etcdwire.errors import Code
 from kvclient.async_client import AsyncClient
 from kvclient.connections.failover import ROUND_PAUSE_S
 from kvclient.connections.time_limits import finish
@@ -34,7 +33,7 @@ from kvclient.coordination.renewal import Renewal
 from kvclient.coordination.task_turns import TaskTurn
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.calls import ask_awaited, take_steps_awaited
-from kvclient.methods.leases import AsyncLeaseCalls, begin_kept, choose_lease_id, end_kept
+from kvclient.methods.leases import begin_kept, choose_lease_id, end_kept, renew_kept
 from kvclient.methods.limited import AsyncLimitedCalls
 from kvclient.text import Text, as_bytes
 from kvclient.watches import CompactedError
@@ -103,18 +102,18 @@ class AsyncKeptLease:
                 return
             if self._client.closed_count != self._closed_count:
                 continue  # its time runs out
-            attempt_s = self._renewal.attempt_s(sent_s, len(self._client.endpoints))
+            count = len(self._client.endpoints)
+            attempt_s = self._renewal.attempt_s(sent_s, count)
             calls = AsyncLimitedCalls(self._client, loop.time() + attempt_s)
+            steps = renew_kept(self.lease_id, count, self._client.next_endpoint)
             try:
-                ttl_s = await AsyncLeaseCalls.lease_keep_alive(calls, self.lease_id)
-            except RequestError as error:
-                if error.code == Code.NOT_FOUND:
-                    self.lost.set()
-                    return
+                answer = await take_steps_awaited(calls, steps)
             except Exception:  # noqa: BLE001, S112 - the caller's functions raise what they like
-                continue  # no member answers, or no password is to be had
-            else:
-                self._renewal.renewed(sent_s, ttl_s)
+                continue  # no member serves, or no password is to be had
+            if answer is None:
+                self.lost.set()
+                return
+            self._renewal.renewed(sent_s, answer.TTL)
 
     def let_go(self) -> None:
         """Stop renewing it; from any thread, also when its loop is closed."""

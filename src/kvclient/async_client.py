@@ -103,6 +103,10 @@ class AsyncClient(
         """All endpoints, without duplicates."""
         return self._preference.endpoints
 
+    def next_endpoint(self, after: str = "") -> None:
+        """Prefer the next endpoint from now on: after the preferred one, or after this one."""
+        self._preference.leave(after or self._preference.endpoint)
+
     async def close(self) -> None:
         """Close all connections; calls and watches in flight fail with ``Unavailable``.
 

@@ -49,15 +49,18 @@ class Line:
         self._socket.sendall(b"".join(self._session.take_output()))
 
     def classify(self, head: Head) -> None:
-        """Calls are taken whole; of a watch, which has no end, its first piece."""
-        if head.path.endswith(b"/Watch"):
+        """Calls are taken whole; of a watch or a keep-alive, which has no end, its first piece."""
+        if head.path.endswith((b"/Watch", b"/LeaseKeepAlive")):
             head.delivery = Delivery.STREAMED
 
     def on_open(self, stream_id: int, head: Head) -> None:
-        """A watch begins."""
+        """A watch or a keep-alive begins."""
+        if not head.path.endswith(b"/Watch"):
+            self.paths[stream_id] = head.path
 
     def on_data(self, stream_id: int, data: bytes) -> None:
-        self.watches[stream_id] = decode(m.WatchRequest, grpc.unframe_one(data))
+        if stream_id not in self.paths:
+            self.watches[stream_id] = decode(m.WatchRequest, grpc.unframe_one(data))
         self._server.behave(self, stream_id)
 
     def body_limit(self, head: Head) -> int:

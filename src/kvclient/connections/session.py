@@ -128,9 +128,9 @@ class Session(Calls):
                 self._preference.leave(endpoint)
         return self.dial(max(until_s - time.monotonic(), 0.001))
 
-    def next_endpoint(self) -> None:
-        """Prefer the next endpoint from now on."""
-        self._preference.leave(self._preference.endpoint)
+    def next_endpoint(self, after: str = "") -> None:
+        """Prefer the next endpoint from now on: after the preferred one, or after this one."""
+        self._preference.leave(after or self._preference.endpoint)
 
     @property
     def share_s(self) -> float:

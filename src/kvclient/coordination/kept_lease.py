@@ -11,15 +11,13 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
-from etcdwire.errors import Code
 from kvclient.coordination import forks
 from kvclient.coordination.clocks import lease_time_s
 from kvclient.coordination.exits import at_end, sure
 from kvclient.coordination.flags import Flag
 from kvclient.coordination.renewal import Renewal
-from kvclient.errors import RequestError
 from kvclient.methods.calls import take_steps
-from kvclient.methods.leases import LeaseCalls, begin_kept, choose_lease_id, end_kept
+from kvclient.methods.leases import begin_kept, choose_lease_id, end_kept, renew_kept
 from kvclient.methods.limited import LimitedCalls
 
 if TYPE_CHECKING:
@@ -121,18 +119,18 @@ class KeptLease:
             if not self._renewal.left_s(sent):
                 self.lost.set()
                 return
-            attempt_s = self._renewal.attempt_s(sent, len(self._client.endpoints))
+            count = len(self._client.endpoints)
+            attempt_s = self._renewal.attempt_s(sent, count)
             calls = LimitedCalls(self._client, time.monotonic() + attempt_s)
+            steps = renew_kept(self.lease_id, count, self._client.next_endpoint)
             try:
-                ttl_s = LeaseCalls.lease_keep_alive(calls, self.lease_id)
-            except RequestError as error:
-                if error.code == Code.NOT_FOUND:
-                    self.lost.set()
-                    return
-            except Exception:  # noqa: BLE001, S110 - the caller's functions raise what they like
-                pass  # no member answers, or no password is to be had: retry while there is time
-            else:
-                self._renewal.renewed(sent, ttl_s)
+                answer = take_steps(calls, steps)
+            except Exception:  # noqa: BLE001, S112 - the caller's functions raise what they like
+                continue  # no member serves, or no password is to be had: retry while there is time
+            if answer is None:
+                self.lost.set()
+                return
+            self._renewal.renewed(sent, answer.TTL)
 
     def close(self, *, revoke: bool = True) -> None:
         """Stop renewing it. With ``revoke`` it ends now, otherwise when it expires."""

@@ -14,6 +14,8 @@ from kvclient.errors import RequestError
 from kvclient.methods.calls import AsyncCalls, Calls, Question, Steps, awaited, blocking
 
 _LEASE: Final = "/etcdserverpb.Lease/"
+_SAME_EVERYWHERE: Final = (Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED)
+"""Refusals of a wrong password, and for a missing right."""
 
 
 def is_repeated(error: RequestError) -> bool:
@@ -89,6 +91,35 @@ def begin_kept(
         else:
             sent_s = again_s
     return lease, sent_s
+
+
+def renew_kept(
+    lease_id: int, endpoint_count: int, leave: Callable[[str], None]
+) -> Steps[m.LeaseKeepAliveResponse | None]:
+    """Renew a lease; None when it is gone.
+
+    A call ends at an endpoint that refuses it, say for "too many requests". ``leave`` gets that one, and
+    makes the next call begin with another.
+
+    Raises:
+        RequestError: all refused, or the caller has no right to it.
+    """
+    question = replace(_lease_keep_alive(lease_id), read=lambda answer: answer)
+    refusal_count = 0
+    while True:
+        try:
+            answer: m.LeaseKeepAliveResponse = yield question
+        except RequestError as error:
+            if error.code == Code.NOT_FOUND:
+                return None
+            if error.code in _SAME_EVERYWHERE:
+                raise
+            leave(error.endpoint)
+            refusal_count += 1
+            if refusal_count == endpoint_count:
+                raise
+        else:
+            return answer if answer.TTL > 0 else None  # -1 from etcd's gRPC proxy
 
 
 def end_kept(lease_id: int) -> Steps[None]:

@@ -8,12 +8,12 @@ import time
 from collections.abc import Iterator
 
 from etcdwire import messages as m
-from etcdwire.errors import Code
 from etcdwire.protobuf import Message, encode
 from kvclient import Client, RequestError, Unavailable
 from kvclient.coordination.clocks import lease_time_s
 from kvclient.coordination.renewal import Renewal
-from kvclient.methods.calls import Calls
+from kvclient.methods.calls import take_steps
+from kvclient.methods.leases import renew_kept
 from kvclient.methods.limited import LimitedCalls
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
@@ -184,18 +184,6 @@ def _list(options: Options, arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _ask_renewal(calls: Calls, lease_id: int) -> m.LeaseKeepAliveResponse | None:
-    """None when the lease is gone."""
-    request = m.LeaseKeepAliveRequest(lease_id)
-    try:
-        answer = calls.call(_path("LeaseKeepAlive"), request, m.LeaseKeepAliveResponse)
-    except RequestError as error:
-        if error.code != Code.NOT_FOUND:
-            raise
-        return None
-    return answer if answer.TTL > 0 else None  # -1 from etcd's gRPC proxy
-
-
 def _renewals(client: Client, lease_id: int) -> Iterator[m.LeaseKeepAliveResponse]:
     """Keep a lease alive until it is gone.
 
@@ -203,7 +191,7 @@ def _renewals(client: Client, lease_id: int) -> Iterator[m.LeaseKeepAliveRespons
     they get the client's whole time limit once: a new leader gives each lease its time again.
 
     Raises:
-        Unavailable: nobody answered then either.
+        Unavailable, RequestError: nobody renewed it then either.
     """
     renewal = Renewal(lease_time_s(), 0)
     while True:
@@ -211,8 +199,10 @@ def _renewals(client: Client, lease_id: int) -> Iterator[m.LeaseKeepAliveRespons
         attempt_s = renewal.attempt_s(sent_s, len(client.endpoints))
         calls = LimitedCalls(client, time.monotonic() + attempt_s if attempt_s else None)
         try:
-            answer = _ask_renewal(calls, lease_id)
-        except Unavailable:
+            answer = take_steps(
+                calls, renew_kept(lease_id, len(client.endpoints), client.next_endpoint)
+            )
+        except (Unavailable, RequestError):
             if not attempt_s:
                 raise
         else:

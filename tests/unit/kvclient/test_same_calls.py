@@ -56,6 +56,7 @@ def test_the_calls_are_the_same() -> None:
     blocking, awaited = calls_of(Client), calls_of(AsyncClient)
     for name in FOR_WATCHES_AND_LOCKS:
         blocking.pop(name, None)
+    del awaited["next_endpoint"]
     blocking["watch"].remove("timeout_s")  # asyncio has its own
     assert blocking == awaited
 

@@ -1,0 +1,67 @@
+"""Whoever keeps a lease alive finds the endpoint that renews it."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+
+from etcdwire import messages as m
+from etcdwire.errors import TOO_MANY_REQUESTS
+from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease
+from raftkvctl.__main__ import run
+from tests.kit.strict_server import Line, StrictServer
+
+KEEP_ALIVE = ["--api=3", "lease", "keep-alive", "1", "--endpoints"]
+
+
+def refuse_renewals(line: Line, stream_id: int) -> None:
+    if line.paths[stream_id].endswith(b"/LeaseKeepAlive"):
+        line.fail(stream_id, TOO_MANY_REQUESTS.code, TOO_MANY_REQUESTS.message)
+    else:
+        line.tell(stream_id, m.LeaseGrantResponse(ID=1, TTL=3))
+
+
+class Renewer:
+    """Renews a lease so often, and then says that it is gone."""
+
+    def __init__(self, count: int) -> None:
+        self.count = count
+        self.was_asked = threading.Event()
+
+    def __call__(self, line: Line, stream_id: int) -> None:
+        self.was_asked.set()
+        line.tell(stream_id, m.LeaseKeepAliveResponse(ID=1, TTL=3 if self.count else 0))
+        self.count = max(self.count - 1, 0)
+
+
+@pytest.mark.parametrize("kind", ["blocking", "asyncio", "raftkvctl"])
+def test_an_endpoint_that_refuses_is_left(kind: str) -> None:
+    async def keep() -> None:
+        async with AsyncClient(urls) as client:
+            await (await AsyncKeptLease.start(client, 3)).lost.wait()
+
+    renewer = Renewer(0)
+    with StrictServer(refuse_renewals) as refusing, StrictServer(renewer) as serving:
+        urls = f"{refusing.url},{serving.url}"
+        if kind == "blocking":
+            with Client(urls) as client, KeptLease(client, 3) as lease:
+                lease.lost.wait()
+        elif kind == "asyncio":
+            asyncio.run(keep())
+        else:
+            assert run([*KEEP_ALIVE, urls]) == 0
+    assert renewer.was_asked.is_set()
+
+
+def test_keep_alive_outlasts_a_refusal(capsys: pytest.CaptureFixture[str]) -> None:
+    renewer = Renewer(1)
+    turns = [renewer, refuse_renewals, renewer]
+
+    def take_turns(line: Line, stream_id: int) -> None:
+        turns.pop(0)(line, stream_id)
+
+    with StrictServer(take_turns) as server:
+        assert run([*KEEP_ALIVE, server.url]) == 0
+    assert capsys.readouterr().out.endswith("expired or revoked.\n")
