@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import argparse
+import math
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 
 from etcdwire import messages as m
 from etcdwire.protobuf import Message, encode
@@ -21,6 +23,8 @@ from raftkvctl.options import Options, UsageError, connect
 
 _LEASE = "/etcdserverpb.Lease/"
 EXIT_LOST = 2
+ANSWER_MARGIN = 1.5
+"""An endpoint may take so many times as long for a renewal as the quickest one took."""
 
 
 def add_commands(
@@ -184,40 +188,57 @@ def _list(options: Options, arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _renewals(client: Client, lease_id: int) -> Iterator[m.LeaseKeepAliveResponse]:
-    """Keep a lease alive until it is gone.
+def _renew(client: Client, lease_id: int, limit_s: float) -> m.LeaseKeepAliveResponse | None:
+    steps = renew_kept(lease_id, len(client.endpoints), client.next_endpoint)
+    until_s = time.monotonic() + min(limit_s, client.timeout_s)
+    return take_steps(LimitedCalls(client, until_s), steps)
 
-    The endpoints share what is left of its time, so a silent one cannot use it up. When nothing is left
+
+def keep_renewing(
+    renew: Callable[[float], m.LeaseKeepAliveResponse | None],
+    endpoint_count: int,
+    clock: Callable[[], float] = lease_time_s,
+    sleep: Callable[[float], None] = time.sleep,
+) -> Iterator[m.LeaseKeepAliveResponse]:
+    """Keep a lease alive until it is gone; ``renew`` takes a time limit.
+
+    The endpoints share what is left of its time, so a silent one cannot use it up. But none gets less
+    than the quickest answer needed: a call that is given up costs its connection. When nothing is left
     they get the client's whole time limit once: a new leader gives each lease its time again.
+
+    Nobody relies on this process to tell of a loss in time, so the time counts from the answer.
 
     Raises:
         Unavailable, RequestError: nobody renewed it then either.
     """
-    renewal = Renewal(lease_time_s(), 0)
+    renewal = Renewal(clock(), 0)
+    quickest_s = math.inf
     while True:
-        sent_s = lease_time_s()
-        attempt_s = renewal.attempt_s(sent_s, len(client.endpoints))
-        calls = LimitedCalls(client, time.monotonic() + attempt_s if attempt_s else None)
+        sent_s = clock()
+        limit_s = math.inf
+        if attempt_s := renewal.attempt_s(sent_s, endpoint_count):
+            limit_s = max(attempt_s, quickest_s * ANSWER_MARGIN * endpoint_count)
         try:
-            answer = take_steps(
-                calls, renew_kept(lease_id, len(client.endpoints), client.next_endpoint)
-            )
+            answer = renew(limit_s)
         except (Unavailable, RequestError):
             if not attempt_s:
                 raise
         else:
             if answer is None:
                 return
-            renewal = Renewal(sent_s, answer.TTL)
+            took_s = clock() - sent_s
+            # If the shares were too short, the link may have become slower.
+            quickest_s = min(quickest_s, took_s) if attempt_s else took_s
+            renewal = Renewal(clock(), answer.TTL)
             yield answer
-        time.sleep(renewal.pause_s(lease_time_s()))
+        sleep(renewal.pause_s(clock()))
 
 
 def _keep_alive(options: Options, arguments: argparse.Namespace) -> int:
     lease_id = _id(arguments.lease)
     with connect(options) as client:
         try:
-            for answer in _renewals(client, lease_id):
+            for answer in keep_renewing(partial(_renew, client, lease_id), len(client.endpoints)):
                 fields = _id_field(options, answer.ID), f'"TTL" : {answer.TTL}'
                 if not _show(options, answer, *fields):
                     print(f"lease {lease_id:016x} keepalived with TTL({answer.TTL})")
