@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import math
+import queue
+import threading
 import time
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from etcdwire.protobuf import Message, decode, encode
 from kvclient.connections import login
@@ -19,6 +22,9 @@ from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.answers import Metadata, age_metadata
 from kvclient.methods.calls import Calls, R, T
 from kvclient.tls import ClientTLS, CurrentContext, choose_tls
+
+HEAD_START_S: Final = 0.1
+"""Of an endpoint before the next one, in ``prefer_reachable``: a member nearby needs less."""
 
 
 class Session(Calls):
@@ -127,6 +133,36 @@ class Session(Calls):
             except Unavailable:
                 self._preference.leave(endpoint)
         return self.dial(max(until_s - time.monotonic(), 0.001))
+
+    def prefer_reachable(self) -> None:
+        """Prefer the endpoint that first takes a connection, and keep that for the next call.
+
+        For a call that cannot afford a silent endpoint's share of the time limit. A slow one loses nothing:
+        it is still waited for while the next ones are tried.
+        """
+        reached: queue.SimpleQueue[str] = queue.SimpleQueue()
+        idle = self._idle  # if the client is closed meanwhile, so are late connections
+
+        def reach(endpoint: str) -> None:
+            try:
+                idle.give_back(self._dial(endpoint, self.share_s))
+            except Exception:  # noqa: BLE001 - the next call meets it again, and raises it
+                endpoint = ""
+            reached.put(endpoint)
+
+        untried, open_count = list(self.endpoints), 0
+        while untried or open_count:
+            if untried:
+                threading.Thread(target=reach, args=(untried.pop(0),), daemon=True).start()
+                open_count += 1
+            try:
+                endpoint = reached.get(timeout=HEAD_START_S if untried else self.share_s)
+            except queue.Empty:
+                continue
+            if endpoint:
+                self._preference.keep(endpoint)
+                return
+            open_count -= 1
 
     def next_endpoint(self, after: str = "") -> None:
         """Prefer the next endpoint from now on: after the preferred one, or after this one."""

@@ -237,6 +237,8 @@ def keep_renewing(
 def _keep_alive(options: Options, arguments: argparse.Namespace) -> int:
     lease_id = _id(arguments.lease)
     with connect(options) as client:
+        if len(client.endpoints) > 1:
+            client.prefer_reachable()  # nobody knows yet how much is left of the lease
         try:
             for answer in keep_renewing(partial(_renew, client, lease_id), len(client.endpoints)):
                 fields = _id_field(options, answer.ID), f'"TTL" : {answer.TTL}'

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -11,6 +15,7 @@ from etcdwire import messages as m
 from etcdwire.errors import TOO_MANY_REQUESTS
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease
 from raftkvctl.__main__ import run
+from tests.kit.servers import PATIENT_S, SOURCES
 from tests.kit.strict_server import Line, StrictServer
 
 KEEP_ALIVE = ["--api=3", "lease", "keep-alive", "1", "--endpoints"]
@@ -65,3 +70,15 @@ def test_keep_alive_outlasts_a_refusal(capsys: pytest.CaptureFixture[str]) -> No
     with StrictServer(take_turns) as server:
         assert run([*KEEP_ALIVE, server.url]) == 0
     assert capsys.readouterr().out.endswith("expired or revoked.\n")
+
+
+def run_program(*words: str, output: int = subprocess.DEVNULL) -> int:
+    command = [sys.executable, "-m", "raftkvctl", *words]
+    environment = {**os.environ, "PYTHONPATH": SOURCES}
+    return subprocess.call(command, env=environment, stdout=output, timeout=PATIENT_S)
+
+
+def test_keep_alive_does_not_wait_for_a_silent_first_endpoint() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent, StrictServer(Renewer(1)) as serving:
+        urls = f"127.0.0.1:{silent.getsockname()[1]},{serving.url}"
+        assert run_program(*KEEP_ALIVE, urls, "--once", "--command-timeout=1h") == 0
