@@ -14,6 +14,7 @@ from kvclient import Client, ClientTLS, Unavailable
 from kvclient.connections.endpoints import has_scheme, split_endpoints
 from raftkv.server.settings.flag_values import is_duration
 from raftkv.server.settings.flag_values import parse_duration_s as parse_go_duration_s
+from raftkvctl.streams import would_block
 
 VERSION: Final = "raftkvctl version: 0.1.0\nAPI version: 3.7"
 
@@ -256,6 +257,8 @@ class _Notice:
         """Hear of a retry; print the reason of the first one after a moment."""
         now_s = time.monotonic()
         self._began_s = self._began_s or now_s
+        if would_block(sys.stderr):  # this thread may have a lease to renew
+            return
         if not self._is_shown and now_s - self._began_s >= NOTICE_AFTER_S:
             self._is_shown = True
             limit = f"Retrying for up to {self._timeout_s:g} s (--command-timeout)."

@@ -9,8 +9,9 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import select
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TextIO
 
 from raftkvctl.grammar import EXIT_ERROR
 
@@ -37,6 +38,14 @@ def guard_streams() -> None:
     sys.stdout = sys.stdout or _open_null()
     errors = sys.stderr
     sys.stderr = _open_lossy(errors.fileno(), errors.encoding) if errors else _open_null()
+
+
+def would_block(stream: TextIO) -> bool:
+    """Whether a line would have to wait: nobody reads the pipe, or the terminal is stopped."""
+    try:
+        return not select.select([], [stream], [], 0)[1]
+    except (OSError, ValueError):  # it is no file
+        return False
 
 
 def give_up_output(error: OSError) -> int:

@@ -20,6 +20,7 @@ from kvclient.methods.limited import LimitedCalls
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
 from raftkvctl.options import Options, UsageError, connect
+from raftkvctl.streams import would_block
 
 _LEASE = "/etcdserverpb.Lease/"
 EXIT_LOST = 2
@@ -241,6 +242,8 @@ def _keep_alive(options: Options, arguments: argparse.Namespace) -> int:
             client.prefer_reachable()  # nobody knows yet how much is left of the lease
         try:
             for answer in keep_renewing(partial(_renew, client, lease_id), len(client.endpoints)):
+                if not arguments.once and would_block(sys.stdout):
+                    continue  # the lease matters more than its line
                 fields = _id_field(options, answer.ID), f'"TTL" : {answer.TTL}'
                 if not _show(options, answer, *fields):
                     print(f"lease {lease_id:016x} keepalived with TTL({answer.TTL})")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import socket
 import subprocess
@@ -82,3 +83,21 @@ def test_keep_alive_does_not_wait_for_a_silent_first_endpoint() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, StrictServer(Renewer(1)) as serving:
         urls = f"127.0.0.1:{silent.getsockname()[1]},{serving.url}"
         assert run_program(*KEEP_ALIVE, urls, "--once", "--command-timeout=1h") == 0
+
+
+def test_keep_alive_renews_while_nobody_reads_its_output() -> None:
+    unread, pipe = os.pipe()
+    os.write(pipe, bytes(fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)))
+    renewer = Renewer(3)
+
+    def read_after_renewals(line: Line, stream_id: int) -> None:
+        if not renewer.count:
+            os.read(unread, 1 << 20)  # room for its last words
+        renewer(line, stream_id)
+
+    try:
+        with StrictServer(read_after_renewals) as server:
+            assert run_program(*KEEP_ALIVE, server.url, output=pipe) == 0
+    finally:
+        os.close(unread)
+        os.close(pipe)
