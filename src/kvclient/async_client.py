@@ -353,6 +353,7 @@ class AsyncClient(
         except RequestError as error:
             if not self._needs_login(error, metadata):
                 raise
+            self._preference.log_in_at(error.endpoint)
         return await call(await self._authenticate(deadline_s))
 
     async def _authenticate(self, deadline_s: float) -> Metadata:

@@ -74,6 +74,11 @@ class Preference:
         self.first = self.endpoints.index(endpoint)
         self.is_proven = True
 
+    def log_in_at(self, endpoint: str) -> None:
+        """``endpoint`` has refused a token: begin there, and not again with a silent one before it."""
+        if endpoint in self.endpoints:  # a call may name any other
+            self.keep(endpoint)
+
 
 @frozen
 class Ask:

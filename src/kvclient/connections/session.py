@@ -214,6 +214,7 @@ class Session(Calls):
         except RequestError as error:
             if not self.needs_login(error, metadata):
                 raise
+            self._preference.log_in_at(error.endpoint)
         return call(self._authenticate(deadline_s))
 
     def _authenticate(self, deadline_s: float) -> Metadata:

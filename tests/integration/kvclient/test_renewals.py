@@ -13,8 +13,10 @@ import threading
 import pytest
 
 from etcdwire import messages as m
-from etcdwire.errors import TOO_MANY_REQUESTS
+from etcdwire import messages_auth as ma
+from etcdwire.errors import INVALID_AUTH_TOKEN, TOO_MANY_REQUESTS
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease
+from kvclient.connections import login
 from raftkvctl.__main__ import run
 from tests.kit.servers import PATIENT_S, SOURCES
 from tests.kit.strict_server import Line, StrictServer
@@ -101,3 +103,43 @@ def test_keep_alive_renews_while_nobody_reads_its_output() -> None:
     finally:
         os.close(unread)
         os.close(pipe)
+
+
+@pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+def test_a_new_login_begins_where_the_token_was_refused(kind: str) -> None:
+    """At etcd a token expires at each member that does not see it, so a failover needs a login."""
+    unanswered: list[bytes] = []
+    has_token = False
+
+    def freeze_after_grant(line: Line, stream_id: int) -> None:
+        if stream_id == 1 and not line.number:
+            line.tell(stream_id, ma.AuthenticateResponse(token="old"))
+        elif line.paths[stream_id].endswith(b"/LeaseGrant"):
+            line.tell(stream_id, m.LeaseGrantResponse(ID=1, TTL=3))
+        else:
+            unanswered.append(line.paths[stream_id])
+
+    def demand_login(line: Line, stream_id: int) -> None:
+        nonlocal has_token
+        if line.paths[stream_id] == login.PATH:
+            has_token = True
+            line.tell(stream_id, ma.AuthenticateResponse(token="new"))
+        elif has_token:
+            line.tell(stream_id, m.LeaseKeepAliveResponse(ID=1))
+        else:
+            line.fail(stream_id, INVALID_AUTH_TOKEN.code, INVALID_AUTH_TOKEN.message)
+
+    async def keep() -> None:
+        async with AsyncClient(urls, timeout_s=600, username="u", password="p") as client:
+            await (await AsyncKeptLease.start(client, 3)).lost.wait()
+
+    with StrictServer(freeze_after_grant) as frozen, StrictServer(demand_login) as serving:
+        urls = f"{frozen.url},{serving.url}"
+        if kind == "blocking":
+            client = Client(urls, timeout_s=600, username="u", password="p")
+            with client, KeptLease(client, 3) as lease:
+                lease.lost.wait()
+        else:
+            asyncio.run(keep())
+    assert has_token
+    assert login.PATH not in unanswered
