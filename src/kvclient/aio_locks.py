@@ -11,12 +11,12 @@ import os
 from collections.abc import AsyncGenerator, Coroutine, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Any, ClassVar, NoReturn
+from typing import Any, ClassVar, Final, NoReturn
 
 from etcdwire import messages as m
 from kvclient.async_client import AsyncClient
 from kvclient.connections.failover import ROUND_PAUSE_S
-from kvclient.connections.time_limits import finish
+from kvclient.connections.time_limits import finish, within
 from kvclient.coordination.blocks import Blocks
 from kvclient.coordination.clocks import lease_time_s
 from kvclient.coordination.kept_lease import ABANDON_S
@@ -37,6 +37,10 @@ from kvclient.methods.leases import begin_kept, choose_lease_id, end_kept, renew
 from kvclient.methods.limited import AsyncLimitedCalls
 from kvclient.text import Text, as_bytes
 from kvclient.watches import CompactedError
+
+WATCH_S: Final = 30.0
+"""So long a wait goes without a look at the queue. Its watch misses a deletion after a restore to an
+earlier revision, and etcd's gRPC proxy may lose it. Long, as thousands of tasks may wait."""
 
 
 class AsyncKeptLease:
@@ -260,7 +264,10 @@ class _Candidate:
                 before = await ask_awaited(self._client, question)
                 if before is None:
                     return
-                await self._wait_for_deletion(before.key, before.next_revision)
+                with contextlib.suppress(asyncio.TimeoutError):
+                    await within(
+                        WATCH_S, self._wait_for_deletion(before.key, before.next_revision)
+                    )
             except Unavailable:
                 if self._client.closed_count != closed_count:
                     raise

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import AsyncGenerator
 from typing import Any
 
 import pytest
 
 from etcdwire import messages as m
-from kvclient import AsyncClient, AsyncLock, Client, Lock, Unavailable
+from kvclient import AsyncClient, AsyncLock, Client, Lock, Unavailable, aio_locks
 
 OUTAGES = [
     Unavailable("cannot connect: connection refused"),
@@ -78,3 +79,25 @@ def test_a_wait_of_asyncio_ends_with_its_client() -> None:
 
     with pytest.raises(Unavailable):
         asyncio.run(AsyncLock(Scripted(), "name", 600).acquire())
+
+
+def test_a_wait_of_asyncio_does_not_rely_on_its_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(aio_locks, "WATCH_S", 0.01)
+    members, before = Members(OUTAGES[0]), [m.KeyValue(b"name/0", 6)]
+
+    class Scripted(AsyncClient):
+        async def call(self, path: bytes, request: Any, response: Any, **_: Any) -> Any:
+            answer = members.answer(request, response)
+            if isinstance(request, m.RangeRequest):
+                answer.kvs += before
+            return answer
+
+        async def watch(self, *_: Any, **__: Any) -> AsyncGenerator[m.WatchResponse, None]:
+            before.clear()
+            yield await asyncio.Future[m.WatchResponse]()  # it never tells
+
+    async def story() -> None:
+        async with AsyncLock(Scripted(), "name", 600) as lock:
+            assert lock.fencing_token == 7
+
+    asyncio.run(asyncio.wait_for(story(), 20))
