@@ -42,6 +42,8 @@ class AuditResponse(Message):
     """The name of a file of which only a part could be read."""
     dropped: int = of(7, "int64")
     """Requests that were not logged, as lines of this piece say since the time that was asked for."""
+    shortened: int = of(8, "int64")
+    """Lines since then in which an earlier release may have left out a wanted key."""
 
 
 def read_range(fields: Mapping[str, Any]) -> tuple[bytes, bytes]:

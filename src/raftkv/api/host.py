@@ -163,6 +163,10 @@ class AuditFound(Protocol):
     def dropped(self) -> int:
         """How many requests it says were not logged."""
 
+    @property
+    def shortened(self) -> int:
+        """How many of its lines may have left out a wanted key."""
+
 
 class Host(Protocol):
     """The member as its API sees it."""

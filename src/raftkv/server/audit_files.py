@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, cast
 
 from etcdwire.data_classes import frozen
-from raftkv.api.audit.search import Range, count_dropped, find_changes
+from raftkv.api.audit.search import Range, count_dropped, count_shortened, find_changes
 
 PIECE_BYTES: Final = 8 << 20
 """Looked through for one answer: in some 50 ms, or ten times that if all lines have to be parsed."""
@@ -51,6 +51,7 @@ class Found:
     next_offset: int = 0
     damaged: str = ""
     dropped: int = 0
+    shortened: int = 0
 
 
 class RotatedError(OSError):
@@ -152,20 +153,22 @@ class AuditFiles:
                 until_s = math.inf
             unpacking = unpacking or _Unpacking()
         lines: list[bytes] = []
-        dropped, at = 0, offset
+        dropped, shortened, at = 0, 0, offset
         while True:
             text, is_damaged = _read_step(path, at, unpacking)
             lines += find_changes(text, wanted)
             dropped += count_dropped(text, since_ms)
+            shortened += count_shortened(text, wanted, since_ms)
+            found = Found(lines, dropped=dropped, shortened=shortened)
             at += len(text)
             if is_damaged or at == offset:
-                return Found(lines, damaged=path.name if is_damaged else "", dropped=dropped)
+                return replace(found, damaged=path.name if is_damaged else "")
             if len(text) < STEP_BYTES:
-                return Found(lines, number, BEHIND_END, dropped=dropped)
+                return replace(found, next_file_id=number, next_offset=BEHIND_END)
             if at - offset >= PIECE_BYTES or self._clock() >= until_s:
                 if unpacking:
                     self._paused.append(((number, at), unpacking))
-                return Found(lines, number, at, dropped=dropped)
+                return replace(found, next_file_id=number, next_offset=at)
 
     def _resume(self, place: tuple[int, int]) -> _Unpacking | None:
         for one in reversed(self._paused):

@@ -45,6 +45,7 @@ HEADS: Final = ("TIME (UTC)", "USER", "FROM", "REQUEST", "KEYS", "RESULT")
 NAMED_MAX: Final = 3
 """Changes of one transaction that a line names; of more, first those that were asked for."""
 NOT_FOUND: Final = "No change of it was found in the logs that the members still have. Rotation deletes old lines."
+NO_SEARCH: Final = "this server searches no audit log: it is an etcd, or an earlier raftkvd"
 THROUGH_PROXY: Final = (
     "A gRPC proxy leads to the log of one member only, so changes may be missing: name a member "
     "in --endpoints"
@@ -179,7 +180,7 @@ def _ask_all(
                 reason = "it runs an earlier version"
             missing.append(f"The changes that {name} carried out are missing: {reason}")
     if unable and not able:
-        raise KvClientError("this server has no audit log: raftkvd keeps one")
+        raise KvClientError(NO_SEARCH)
     return records, missing, clocks
 
 
@@ -205,6 +206,10 @@ def _ask(
         ]
         if dropped := sum(piece.dropped for piece in pieces):
             gaps.append(f"{name} could not log {dropped} requests")
+        if shortened := sum(piece.shortened for piece in pieces):
+            gaps.append(
+                f"An earlier version of {name} logged only some keys of {shortened} requests"
+            )
         return [record for record in records if record["time"] >= earliest], gaps
     return [], []
 

@@ -24,6 +24,7 @@ from raftkv.server.process.background import NICE
 from raftkv.server.settings.audit_settings import AuditSettings
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_audit_log import read_lines
+from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
@@ -227,3 +228,26 @@ def test_a_large_read_that_its_client_breaks_off_is_logged(tmp_path: Path) -> No
     (line,) = list_reads()
     assert (line["key"], line["result"]) == ("secrets/", "the answer was not sent to its end")
     assert 0 < line["keys"] < 40
+
+
+def test_a_search_says_that_an_earlier_release_left_keys_out(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    released = unpack("daemon-47ef7f0.tar.xz", tmp_path / "released")
+    file = tmp_path / "audit.log"
+    with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",), sources=released) as cluster:
+        with cluster.client() as client:
+            lease = client.lease_grant(60).lease_id
+            for number in range(21):
+                client.put(f"k{number}", "v", lease=lease)
+            client.lease_revoke(lease)
+        cluster.wait_published()
+        audit = ["--endpoints", cluster.endpoints[0], "audit"]
+        assert run([*audit, "k0"]) == 1
+        assert "an earlier raftkvd" in capsys.readouterr().err
+        upgrade(cluster, cluster.members[0])
+        codes = [run([*audit, f"k{number}"]) for number in range(21)]
+    told = capsys.readouterr()
+    assert sum(codes) == 1
+    assert told.out.count("LeaseRevoke") == 20
+    assert "logged only some keys of 1 requests: changes may be missing" in told.err

@@ -19,6 +19,9 @@ _WRITES: Final = frozenset(
     {"Put", "DeleteRange", "Lock", "Unlock", "Campaign", "Proclaim", "Resign"}
 )
 _DROPPED: Final = re.compile(rb'\{"time":"([^"]*)","dropped":(\d+)\}')
+_ONCE_LISTED_MAX: Final = 20
+"""An earlier release named no more changes of a transaction, or keys of ended leases."""
+_MANY_CHANGED: Final = re.compile(rb'\],"keys":(\d\d+)')
 Range = tuple[bytes, bytes]
 
 
@@ -38,9 +41,30 @@ def find_changes(text: bytes, wanted: Range) -> list[bytes]:
 
 def count_dropped(text: bytes, since_ms: int) -> int:
     """How many requests are missing, as lines say that were written since a time."""
-    earliest = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(since_ms // 1000)).encode()
+    earliest = _format_time(since_ms)
     found = _DROPPED.findall(text) if b'"dropped":' in text else ()
     return sum(int(count) for written, count in found if written >= earliest)
+
+
+def count_shortened(text: bytes, wanted: Range, since_ms: int) -> int:
+    """How many lines since a time count more keys than they name, and name none of a range.
+
+    A deleted range may stand for any number of keys: a line with one tells nothing.
+    """
+    earliest, count = b'{"time":"' + _format_time(since_ms), 0
+    for found in _MANY_CHANGED.finditer(text):
+        line = text[text.rfind(b"\n", 0, found.start()) + 1 : found.end()] + b"}"
+        count += (
+            line.count(b'{"method":"') == _ONCE_LISTED_MAX < int(found[1])
+            and b',"range_end' not in line
+            and line >= earliest
+            and not _tells_of(line, wanted)
+        )
+    return count
+
+
+def _format_time(at_ms: int) -> bytes:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at_ms // 1000)).encode()
 
 
 def _tells_of(line: bytes, wanted: Range) -> bool:

@@ -105,9 +105,10 @@ def audit_log(host: Host, call: Call, data: bytes) -> None:
             host.cluster_id, host.member_id, host.machine.kv.revision, host.term
         )
         lines = found.lines[-asked.limit :] if asked.limit > 0 else found.lines
-        place = found.next_file_id, found.next_offset
-        missing = found.damaged, found.dropped
-        call.ok(encode(AuditResponse(header, host.name, lines, *place, *missing)))
+        piece = AuditResponse(header, host.name, lines, found.next_file_id, found.next_offset)
+        piece.damaged, piece.dropped = found.damaged, found.dropped
+        piece.shortened = found.shortened
+        call.ok(encode(piece))
 
     host.search_in_background(search, answer)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 
 import pytest
@@ -11,7 +12,7 @@ from etcdwire import messages_lock as ml
 from etcdwire.key_ranges import prefix_end
 from etcdwire.protobuf import encode
 from raftkv.api.audit.lines import LEASE_EXPIRE, AuditedRequest, AuditFilter, AuditLines, Sender
-from raftkv.api.audit.search import find_changes
+from raftkv.api.audit.search import count_shortened, find_changes
 
 SENDER = Sender("alice", "10.0.0.9:49624")
 MADE = AuditLines(AuditFilter(reads=True))
@@ -115,6 +116,31 @@ def test_whatever_overlaps_is_found(seed: int) -> None:
             if any(covers(one, key) for key in concerned)
         ]
         assert set(expected) <= set(find_changes(text, wanted))
+
+
+@pytest.mark.parametrize("seed", range(50))
+def test_a_key_that_an_earlier_release_left_out_is_counted(seed: int) -> None:
+    chance = random.Random(seed)
+    marks = (b"", b"\xff", b'{"method":"', b',"range_end', b'],"keys":99', b"\n")
+    keys = [b"%d%s" % (at, chance.choice(marks)) for at in range(chance.choice((19, 20, 21, 100)))]
+    whole = chance.choice((txn, leased))(*keys)
+    record = json.loads(whole)
+    del record["changes"][20:]
+    text = f"{put(b'k')}{json.dumps(record, separators=(',', ':'))}\n".encode()
+    for key in keys:
+        wanted = key, b""
+        assert len(find_changes(text, wanted)) + count_shortened(text, wanted, 1000) == 1
+        assert not count_shortened(text, wanted, 2000)
+        assert not count_shortened(whole.encode(), wanted, 0)
+    assert count_shortened(text, (b"\0", b"\0"), 0) == 0, "the line is shown"
+
+
+def test_a_deleted_range_accounts_for_any_number_of_keys() -> None:
+    operations = [m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"a", b"b"))] * 20
+    responses = [m.ResponseOp(response_delete_range=m.DeleteRangeResponse(deleted=5))] * 20
+    answer = m.TxnResponse(succeeded=True, responses=responses)
+    text = line("Txn", m.TxnRequest(success=operations), answer).encode()
+    assert not count_shortened(text, (b"k", b""), 0)
 
 
 def covers(one: tuple[bytes, bytes], key: bytes) -> bool:
