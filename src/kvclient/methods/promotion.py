@@ -41,7 +41,8 @@ def promote_standby(
         now = _read_part(client)
         if now.phase != "primary" or not now.promoted_at:
             raise
-        if before.is_reader and before.phase == "following":
+        is_whole = now.promoted_at >= before.source_revision  # if not, somebody has used force
+        if before.is_reader and before.phase == "following" and is_whole:
             return m.PromoteResponse(now.header, now.promoted_at)
         if has_lost_access:
             raise

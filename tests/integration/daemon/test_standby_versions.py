@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from threading import Event
 
 import pytest
 
@@ -146,3 +147,38 @@ def test_a_released_member_has_no_dry_run(
     with Cluster("raftkv", tmp_path, sources=released) as cluster:
         assert standby_command(cluster, "promote", "--dry-run") == 1
         assert "earlier release, which has no --dry-run" in capsys.readouterr().err
+
+
+def test_a_promotion_by_force_does_not_pass_for_the_planned_one_that_it_overtook(
+    released: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The standby's own writes bring it to the revision that the planned one waits for."""
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", 1, ("--follow", board.url), released) as standby,
+        primary.client() as source,
+        standby.client() as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        write_and_follow(primary, standby, {})
+        is_held = Event()
+
+        def asks_for_changes(sent: bytes) -> bool:
+            if b"Changes" in sent:
+                is_held.set()
+            return b"Changes" in sent
+
+        board.hold(asks_for_changes)
+        assert is_held.wait(20)
+        revision = source.put("lost", "1")
+        wait_for(
+            lambda: read_part(client).source_revision == revision, 20, "it knows that it lags"
+        )
+        planned = pool.submit(standby_command, standby, "promote")
+        wait_for(lambda: read_part(source).phase == "handing-over", 20, "the primary has stopped")
+        assert standby_command(standby, "promote", "--force") == 0
+        assert client.put("own", "1") == revision
+        assert planned.result() == 1
+        assert "took over already, at revision 2" in capsys.readouterr().err
