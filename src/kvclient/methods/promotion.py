@@ -2,6 +2,7 @@
 
 One of an earlier release may refuse a promotion that it has carried out. Its lookout may see the primary
 retire, and take over first. And if the promotion has brought other users, it handles the call again.
+Of any failed attempt it says that the primary keeps its role, although another one may succeed.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from kvclient.errors import KvClientError, LoginError, RequestError
 if TYPE_CHECKING:
     from kvclient.client import Client
 
-_CAME_SECOND: Final = "raftkv: not promoted, the primary keeps its role: raftkv: void: the standby is at another point"
+_FAILED: Final = "raftkv: not promoted, the primary keeps its role: "
+_CAME_SECOND: Final = f"{_FAILED}raftkv: void: the standby is at another point"
 _LOST_ACCESS: Final = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
 
 
@@ -34,20 +36,26 @@ def promote_standby(
         return client.call(m.SERVICE + b"Promote", request, m.PromoteResponse, is_write=True)
     except RequestError as error:
         has_lost_access = isinstance(error, LoginError) or error.code in _LOST_ACCESS
-        if before is None or not (
-            has_lost_access or error.message in (_CAME_SECOND, m.LEADER_ONLY)
-        ):
+        may_be_done = has_lost_access or error.message in (_CAME_SECOND, m.LEADER_ONLY)
+        has_failed = error.message.startswith(_FAILED)
+        if not (has_failed or (may_be_done and before is not None)):
             raise
         now = _read_part(client)
-        if now.phase != "primary" or not now.promoted_at:
-            raise
-        is_whole = now.promoted_at >= before.source_revision  # if not, somebody has used force
-        if before.is_reader and before.phase == "following" and is_whole:
+        is_promoted = now.phase == "primary" and now.promoted_at > 0
+        if is_promoted and may_be_done and before and _is_planned(before, now):
             return m.PromoteResponse(now.header, now.promoted_at)
-        if has_lost_access:
+        if has_lost_access or not (is_promoted or has_failed):
             raise
-        text = f"raftkv: {m.PROMOTED_ALREADY.format(now.promoted_at)}"
+        text = f"raftkv: not promoted by this attempt: {error.message.removeprefix(_FAILED)}"
+        if is_promoted:
+            text = f"raftkv: {m.PROMOTED_ALREADY.format(now.promoted_at)}"
         raise RequestError(error.code, text, error.endpoint) from None
+
+
+def _is_planned(before: m.StandbyStatusResponse, now: m.StandbyStatusResponse) -> bool:
+    """Whether it took over between both, with all that its primary was known to have: force may not."""
+    was_following = before.is_reader and before.phase == "following"
+    return was_following and now.promoted_at >= before.source_revision
 
 
 def _read_part(client: Client) -> m.StandbyStatusResponse:

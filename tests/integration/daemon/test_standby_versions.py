@@ -13,6 +13,7 @@ from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine.paths import Paths
 from kvclient import Client, ClientTLS, RequestError
 from kvclient.archive.phases import read_part
+from raftkv.replica.members.levels import STANDBYS
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_versions import unpack, upgrade, write_and_compare
 from tests.kit.servers import SOURCES, Cluster
@@ -182,3 +183,33 @@ def test_a_promotion_by_force_does_not_pass_for_the_planned_one_that_it_overtook
         assert client.put("own", "1") == revision
         assert planned.result() == 1
         assert "took over already, at revision 2" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_complete", [True, False])
+def test_who_comes_second_is_not_told_that_the_primary_keeps_its_role(
+    released: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], is_complete: bool
+) -> None:
+    """A released leader makes two attempts at once, and says so of the one that fails."""
+    (tmp_path / "standby").mkdir()
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", 1, ("--follow", board.url), released) as standby,
+        primary.client() as source,
+        ThreadPoolExecutor() as pool,
+    ):
+        write_and_follow(primary, standby, {})
+        wait_for(lambda: primary.members[0].cluster_level() >= STANDBYS, 20, "it can hand over")
+        board.hold(lambda sent: b"HandOver" in sent)
+        slow = pool.submit(standby_command, standby, "promote")
+        wait_for(lambda: read_part(source).phase == "handing-over", 20, "the primary has stopped")
+        board.hold(lambda _: False)
+        if is_complete:
+            assert standby_command(standby, "promote") == 0
+        else:  # as if the other one had come that far
+            assert standby_command(primary, "retire") == 0
+        board.release()
+        assert slow.result() == 1
+        told = capsys.readouterr().err
+        assert "keeps its role" not in told
+        assert ("took over already" if is_complete else "not promoted by this attempt") in told
