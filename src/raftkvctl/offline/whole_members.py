@@ -35,10 +35,15 @@ class NewMember:
         self._made: list[Path] = []
 
     def begin(self) -> None:
-        """The name is durable first: without it a member would found an empty cluster after a power cut."""
-        shutil.rmtree(self.directory, ignore_errors=True)
-        self.directory.mkdir(mode=0o700)
-        self._made.append(self.directory)
+        """The name is durable first: without it a member would found an empty cluster after a power cut.
+
+        For the same reason the name that an interrupted command left stays, even if this one fails.
+        """
+        if _is_directory(self.directory):
+            self._empty()
+        else:
+            self.directory.mkdir(mode=0o700)
+            self._made.append(self.directory)
         self._sync_names()
 
     def make_log_dir(self) -> Path:
@@ -59,17 +64,33 @@ class NewMember:
     def finish(self) -> None:
         """Give it its name; all that is in it has been synced."""
         sync_directory(self.directory)
-        self._made.append(self.directory.rename(self._data_dir / "member"))
+        self.directory.rename(self._data_dir / "member")
         self._sync_names()
 
     def remove(self) -> None:
         """Remove what this command has made, and nothing of another's."""
+        if not _is_directory(self.directory):
+            return  # not begun, or it has its name: a member may be running there
+        with contextlib.suppress(OSError):
+            self._empty()
         for directory in reversed(self._made):
             shutil.rmtree(directory, ignore_errors=True)
+
+    def _empty(self) -> None:
+        for path in list(self.directory.iterdir()):
+            if _is_directory(path):
+                shutil.rmtree(path)
+            else:
+                path.unlink()
 
     def _sync_names(self) -> None:
         for directory in (self._data_dir, self._data_dir.parent):
             sync_directory(directory)
+
+
+def _is_directory(path: Path) -> bool:
+    """Itself, and no link to one."""
+    return path.is_dir() and not path.is_symlink()
 
 
 @contextlib.contextmanager
