@@ -110,6 +110,7 @@ def making_member(data_dir: Path, log_dir: Path) -> Iterator[NewMember]:
         new = NewMember(data_dir, log_dir)
         try:
             new.begin()
+            demand_free(data_dir / "member")  # see ``data_dir.make_private``
             yield new
             new.finish()
         except (Exception, KeyboardInterrupt):

@@ -136,3 +136,23 @@ def test_a_member_that_has_started_keeps_its_files(
         if begun[-1] is not None:
             assert data_dir.has_member(config), step
     assert begun[-1] == RESTORED
+
+
+def test_a_member_founds_nothing_where_a_command_has_begun_since_it_looked(
+    tmp_path: Path, command: Command, log: str
+) -> None:
+    """It asks its peers in between, or waits for their call."""
+    begun: list[int | None] = []
+
+    def go_on(config: Config) -> None:
+        is_taken = any(config.data_dir.glob("member*"))
+        begun.append(start(config, has_looked=True))
+        assert begun[-1] == (None if is_taken else EMPTY)
+
+    for step in count(1):
+        config = configure(tmp_path / str(step), log)
+        if not before(step, partial(go_on, config), partial(command, tmp_path / str(step))):
+            break
+        assert data_dir.has_member(config), step
+        assert start(config) == (begun[-1] or RESTORED), step
+    assert set(begun) == {None, EMPTY}

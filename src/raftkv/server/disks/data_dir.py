@@ -122,11 +122,7 @@ def has_member(config: Config) -> bool:
     has_log = _has_log(wal)
     has_store = (store / "data.mdb").exists()
     if (config.data_dir / UNFINISHED).exists() and not has_store:
-        raise ConfigError(
-            f"--data-dir {config.data_dir}: a restore into it was interrupted, or a backup: run "
-            f"`raftkvctl snapshot restore` or `backup` again, or delete {UNFINISHED} there to begin "
-            "with an empty cluster",
-        )
+        raise _explain_unfinished(config)
     if has_log and not has_store:
         raise ConfigError(
             f"--data-dir {config.data_dir}: there is a log in {wal} but no store: the directory "
@@ -180,6 +176,14 @@ def _has_log(directory: Path) -> bool:
     return directory.is_dir() and bool(list_segments(directory))
 
 
+def _explain_unfinished(config: Config) -> ConfigError:
+    return ConfigError(
+        f"--data-dir {config.data_dir}: a restore into it was interrupted, or a backup: unless it "
+        "is still running, run `raftkvctl snapshot restore` or `backup` again, or delete "
+        f"{UNFINISHED} there to begin with an empty cluster",
+    )
+
+
 def _explain_missing_log(config: Config) -> ConfigError:
     """With a new log a member would lack its votes, and the writes that its store has not yet."""
     member, wal = paths(config)
@@ -212,10 +216,13 @@ def exchange_stores(member: Path, new: Path) -> None:
 
 
 def make_private(config: Config) -> None:
-    """Make the directories, readable by their owner only.
+    """Make the directories of a new member, readable by their owner only.
+
+    A restore may have begun since ``has_member`` was asked. It makes its directory and then looks for
+    ours, and we do the reverse: so at least one sees the other.
 
     Raises:
-        ConfigError: not possible.
+        ConfigError: not possible, or a restore or a backup has come first.
     """
     member, wal = paths(config)
     try:
@@ -228,6 +235,12 @@ def make_private(config: Config) -> None:
         if says_full(error):
             raise _explain_no_room(Path(error.filename).parent) from None
         raise ConfigError(f"--data-dir {config.data_dir}: {error.strerror}") from None
+    if (config.data_dir / UNFINISHED).exists():
+        with suppress(OSError):
+            member.rmdir()  # or the command could not be run again
+        raise _explain_unfinished(config)
+    if has_member(config):
+        raise ConfigError(f"--data-dir {config.data_dir} got a member meanwhile: start again")
 
 
 def _explain_no_room(folder: Path) -> ConfigError:
