@@ -14,6 +14,7 @@ from raftkv.log.errors import Corruption
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import read_log
+from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.offline.whole_members import demand_free, making_member
 from raftkvctl.options import UsageError
 
@@ -108,5 +109,6 @@ def _make_durable(store: Path, log: Path) -> None:
         for path in filter(Path.is_file, folder.iterdir()):
             with path.open("rb") as file:
                 sync(file.fileno())
-    for folder in (store, log, log.parent):
+    for folder in (store, log):
         sync_directory(folder)
+    sync_names(log.parent)

@@ -22,7 +22,7 @@ def making(target: Path) -> Iterator[Path]:
     One command at a time has that name: else one would put the other's half in place.
 
     Raises:
-        OSError: another command has it; see also ``put_in_place``.
+        OSError: another command has it, the file cannot be renamed, or the disk has failed.
     """
     partial_file = target.with_name(f"{target.name}.part")
     lock = target.with_name(f"{target.name}.part.lock")
@@ -39,7 +39,8 @@ def making(target: Path) -> Iterator[Path]:
         partial_file.unlink(missing_ok=True)
         stack.callback(partial_file.unlink, missing_ok=True)
         yield partial_file
-        put_in_place(partial_file, target)
+        partial_file.replace(target)
+        sync_names(target.parent)
 
 
 @contextlib.contextmanager
@@ -66,18 +67,17 @@ def _locked(path: Path) -> Iterator[None]:
             path.unlink(missing_ok=True)
 
 
-def put_in_place(partial_file: Path, target: Path) -> None:
-    """Rename a file that is synced, and make the name durable where that is possible.
+def sync_names(directory: Path) -> None:
+    """Make the names in a user's directory durable where that is possible.
 
     A directory that others may only put files into cannot be opened, and some network file systems
     sync no directories: the file is of use there all the same.
 
     Raises:
-        OSError: it cannot be renamed, or the disk has failed.
+        OSError: the disk has failed.
     """
-    partial_file.replace(target)
     try:
-        sync_directory(target.parent)
+        sync_directory(directory)
     except OSError as error:
         first = error.__cause__ or error  # whatever a sync is refused for, it is called EIO
         if not isinstance(first, OSError) or first.errno not in _NOT_POSSIBLE:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import UNFINISHED
+from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.options import UsageError
 
 
@@ -85,7 +86,7 @@ class NewMember:
 
     def _sync_names(self) -> None:
         for directory in (self._data_dir, self._data_dir.parent):
-            sync_directory(directory)
+            sync_names(directory)
 
 
 def _is_directory(path: Path) -> bool:

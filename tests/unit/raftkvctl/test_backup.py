@@ -94,3 +94,19 @@ def test_a_copy_that_writes_have_overtaken_is_made_again(
     with pytest.raises(UsageError, match="is damaged, or") if is_refused else nullcontext():
         copy_member(Place(tmp_path / "source"), Place(tmp_path / "copy"))
     assert (holes, (tmp_path / "copy" / "member").exists()) == ([], not is_refused)
+
+
+def test_a_backup_goes_where_one_may_write_but_not_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    found_cluster(check(flags.read(["--data-dir", str(tmp_path / "source")], {})))
+    target, open_any = Place(tmp_path / "drop/copy", tmp_path / "drop/log"), os.open
+
+    def open_readable(path: Path, *arguments: int, **named: int) -> int:
+        if path == tmp_path / "drop":
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return open_any(path, *arguments, **named)
+
+    monkeypatch.setattr(os, "open", open_readable)
+    copy_member(Place(tmp_path / "source"), target)
+    assert (target.store / "data.mdb").exists()
