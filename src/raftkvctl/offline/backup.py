@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
+from raftkv.backend import schema
 from raftkv.backend.environment import Environment, read_position
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.disk_answers import sync
 from raftkv.log.errors import Corruption
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
-from raftkv.log.wal import read_log
+from raftkv.log.wal import Metadata, read_log
 from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.offline.whole_members import demand_free, making_member
 from raftkvctl.options import UsageError
@@ -63,8 +65,8 @@ def copy_member(source: Place, target: Place) -> None:
         try:
             with making_member(target.data_dir, target.log) as new:
                 store, log = new.directory / "store", new.make_log_dir()
-                _copy(source, store, log)
-                _demand_whole(store, log)
+                owner = _copy(source, store, log)
+                _demand_whole(source, owner, store, log)
                 _make_durable(store, log)
                 return
         except _TrimmedError:
@@ -76,11 +78,16 @@ def copy_member(source: Place, target: Place) -> None:
     raise UsageError(f"{source.log}: {problem}: stop the member, or save a snapshot instead")
 
 
-def _copy(source: Place, store: Path, log: Path) -> None:
+def _copy(source: Place, store: Path, log: Path) -> Metadata:
+    """Copy all files; whose store it is."""
     store.mkdir(mode=0o700)
     try:
         environment = Environment(source.store, readonly=True)
         try:
+            with closing(environment.view()) as view:
+                owner = Metadata(
+                    *map(view.number, (schema.META_CLUSTER_ID, schema.META_MEMBER_ID))
+                )
             environment.copy_to(store)
         finally:
             environment.close()
@@ -95,11 +102,17 @@ def _copy(source: Place, store: Path, log: Path) -> None:
     incarnation = source.store.parent / "incarnation"
     if incarnation.exists():
         shutil.copyfile(incarnation, store.parent / "incarnation")
+    return owner
 
 
-def _demand_whole(store: Path, log: Path) -> None:
-    """The log begins no later than the store ends."""
-    if read_log(log)[0].start_index > read_position(store / "data.mdb")[0]:
+def _demand_whole(source: Place, owner: Metadata, store: Path, log: Path) -> None:
+    """The log is the store's own, and begins no later than that ends."""
+    contents = read_log(log)[0]
+    if contents.metadata != owner:
+        raise UsageError(
+            f"{source.log} is not the log of {source.data_dir}: give the member's --wal-dir"
+        )
+    if contents.start_index > read_position(store / "data.mdb")[0]:
         raise _TrimmedError
 
 

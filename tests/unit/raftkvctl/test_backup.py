@@ -110,3 +110,13 @@ def test_a_backup_goes_where_one_may_write_but_not_read(
     monkeypatch.setattr(os, "open", open_readable)
     copy_member(Place(tmp_path / "source"), target)
     assert (target.store / "data.mdb").exists()
+
+
+def test_no_backup_is_made_with_the_log_of_another_member(tmp_path: Path) -> None:
+    """No member would start on it."""
+    for name in "ab":
+        arguments = [f"--data-dir={tmp_path / name}", f"--initial-cluster-token={name}"]
+        found_cluster(check(flags.read(arguments, {})))
+    with pytest.raises(UsageError, match="give the member's --wal-dir"):
+        copy_member(Place(tmp_path / "a", Place(tmp_path / "b").log), Place(tmp_path / "copy"))
+    assert list((tmp_path / "copy").iterdir()) == []
