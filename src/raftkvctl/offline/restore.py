@@ -142,12 +142,12 @@ def restore(
         import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
     )
     try:
-        with _watching(path) as demand_unchanged:
-            if not skip_hash_check:
-                check_hash(path)
-            with making_member(target.data_dir, target.log_dir) as new:
-                _write(fill, new, cluster_id, mine[0].member_id, members)
-                demand_unchanged()
+        with (
+            _checking(path, skip_hash_check=skip_hash_check) as demand_unchanged,
+            making_member(target.data_dir, target.log_dir) as new,
+        ):
+            _write(fill, new, cluster_id, mine[0].member_id, members)
+            demand_unchanged()
     except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
 
@@ -192,12 +192,10 @@ def replay(path: Path, target: Path, continuation: Continuation) -> None:
     if path.resolve() == target.parent.resolve() / f"{target.name}.part":
         raise UsageError(f"{path} is the name of {target} while it is made: name another file")
     try:
-        with _watching(path) as demand_unchanged:
-            check_hash(path)
-            with making(target) as partial_file:
-                write_replayed(path, partial_file, continuation)
-                demand_unchanged()
-                _demand_new(target)  # another command may have made it meanwhile
+        with _checking(path) as demand_unchanged, making(target) as partial_file:
+            write_replayed(path, partial_file, continuation)
+            demand_unchanged()
+            _demand_new(target)  # another command may have made it meanwhile
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
 
@@ -208,19 +206,34 @@ def _demand_new(target: Path) -> None:
 
 
 @contextmanager
-def _watching(path: Path) -> Iterator[Callable[[], None]]:
-    """A check that nobody has written into a file: its hash says nothing of what was read later."""
+def _checking(path: Path, *, skip_hash_check: bool = False) -> Iterator[Callable[[], None]]:
+    """Compare a file's hash. That says nothing of what is read later, so here is a check for the end."""
     with path.open("rb") as file:
         before = os.fstat(file.fileno())
+        if not skip_hash_check:
+            check_hash(path)
 
         def demand_unchanged() -> None:
             now = os.fstat(file.fileno())
-            if (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
+            is_written = (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns)
+            if is_written or (not skip_hash_check and _is_replaced_by_damaged(path, before)):
                 raise UsageError(
                     f"{path} changed while it was read: use a file that nobody writes"
                 )
 
         yield demand_unchanged
+
+
+def _is_replaced_by_damaged(path: Path, checked: os.stat_result) -> bool:
+    """A newer snapshot may take the name at any time, and be the one that was read."""
+    try:
+        if not os.path.samestat(path.stat(), checked):
+            check_hash(path)
+    except FileNotFoundError:
+        return False
+    except DamagedDatabaseError:
+        return True
+    return False
 
 
 class _NoRows:

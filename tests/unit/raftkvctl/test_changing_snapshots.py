@@ -81,3 +81,16 @@ def test_a_replay_does_not_take_its_snapshot_for_a_leftover(tmp_path: Path) -> N
     with pytest.raises(UsageError, match="name another file"):
         make("replay", snapshot, tmp_path / "made", lambda: None)
     assert snapshot.exists()
+
+
+@pytest.mark.parametrize("command", ["restore", "replay"])
+def test_a_file_that_takes_the_name_after_the_check_is_checked_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    snapshot, damaged = write_snapshot(tmp_path / "snapshot"), tmp_path / "damaged"
+    row, other = (encode_key_value(b"a", 2, 2, 1, value, 0) for value in (b"1", b"2"))
+    damaged.write_bytes(snapshot.read_bytes().replace(row, other))
+    monkeypatch.setattr("fcntl.flock", lambda *_: damaged.exists() and damaged.replace(snapshot))
+    with pytest.raises(UsageError, match="changed while it was read"):
+        make(command, snapshot, tmp_path / "member", lambda: None)
+    assert list(tmp_path.iterdir()) == [snapshot]
