@@ -15,7 +15,13 @@ _READ_BYTES: Final = 1 << 20
 
 
 def database_bytes(path: Path) -> int:
-    """How much of the file is the database; the rest is the hash."""
+    """How much of the file is the database; the rest is the hash.
+
+    Raises:
+        DamagedDatabaseError: it is a pipe, which has no size and can be read only once.
+    """
+    if path.is_fifo():
+        raise DamagedDatabaseError(f"{path} is a pipe: write the snapshot to a file first")
     size = path.stat().st_size
     return size - HASH_BYTES if size % ALIGN_BYTES == HASH_BYTES else size
 

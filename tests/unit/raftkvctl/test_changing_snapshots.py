@@ -94,3 +94,15 @@ def test_a_file_that_takes_the_name_after_the_check_is_checked_too(
     with pytest.raises(UsageError, match="changed while it was read"):
         make(command, snapshot, tmp_path / "member", lambda: None)
     assert list(tmp_path.iterdir()) == [snapshot]
+
+
+@pytest.mark.parametrize("command", ["restore", "replay", "status"])
+def test_a_snapshot_in_a_pipe_is_not_called_damaged(tmp_path: Path, command: str) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    work: Callable[[], object] = partial(make, command, pipe, tmp_path / "member", lambda: None)
+    if command == "status":
+        work = partial(restore.inspect, pipe)
+    with pipe.open("r+b", buffering=0) as writer:
+        writer.write(bytes(32))
+        with pytest.raises(UsageError, match="is a pipe: write the snapshot to a file"):
+            work()
