@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -61,6 +62,12 @@ def copy_member(source: Place, target: Place) -> None:
     if not source.log.is_dir() or not list_segments(source.log):
         raise UsageError(f"{source.log}: there is no log: give the member's --wal-dir")
     demand_free(target.store.parent, target.log)
+    if (source.store.parent / "diverged").exists():  # it may be all that is left, so it is copied
+        print(
+            f"Warning: the member in {source.data_dir} stopped because the majority had other data: "
+            "back up another member if there is one",
+            file=sys.stderr,
+        )
     for _ in range(ATTEMPTS):
         try:
             with making_member(target.data_dir, target.log) as new:

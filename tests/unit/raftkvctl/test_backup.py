@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.log.wal import Wal
-from raftkv.server.disks.data_dir import found_cluster, has_member, next_incarnation
+from raftkv.server.disks.data_dir import found_cluster, has_member, mark_diverged, next_incarnation
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkvctl.offline.backup import ATTEMPTS, Place, copy_member
@@ -41,6 +41,18 @@ def test_no_copy_is_left_whose_log_begins_behind_its_store(tmp_path: Path) -> No
     with pytest.raises(UsageError, match="the log was trimmed while it was copied"):
         copy_member(Place(config.data_dir), Place(tmp_path / "copy"))
     assert not (tmp_path / "copy" / "member").exists()
+
+
+def test_a_backup_of_a_member_that_has_diverged_warns(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = check(flags.read(["--data-dir", str(tmp_path / "source")], {}))
+    found_cluster(config)
+    copy_member(Place(config.data_dir), Place(tmp_path / "sound"))
+    assert capsys.readouterr().err == ""
+    mark_diverged(config, 7)
+    copy_member(Place(config.data_dir), Place(tmp_path / "other"))
+    assert "the majority had other data" in capsys.readouterr().err
 
 
 class KilledError(BaseException):
