@@ -338,12 +338,19 @@ class AsyncClient(
             attempts = Attempts(self._preference, deadline_s, is_write=is_write, only=endpoint)
             return self._unary(attempts, path, body, metadata + age, is_write=is_write)
 
-        return decode(response, await self._authenticated(attempt, deadline_s))
+        return decode(response, await self._authenticated(attempt, deadline_s, only=endpoint))
 
     async def _authenticated(
-        self, call: Callable[[Metadata], Coroutine[Any, Any, T]], deadline_s: float
+        self,
+        call: Callable[[Metadata], Coroutine[Any, Any, T]],
+        deadline_s: float,
+        *,
+        only: str | None = None,
     ) -> T:
-        """Make a call with the token; once more with a new one if it was refused for the old one."""
+        """Make a call with the token; once more with a new one if it was refused for the old one.
+
+        ``only``: the endpoint that the call names, which is not preferred for that.
+        """
         metadata = await self._authenticate(deadline_s)
         try:
             return await call(metadata)
@@ -353,8 +360,9 @@ class AsyncClient(
         except RequestError as error:
             if not self._needs_login(error, metadata):
                 raise
-            self._preference.log_in_at(error.endpoint)
-        return await call(await self._authenticate(deadline_s))
+            first = error.endpoint if only is None else self._preference.endpoint
+        with self._preference.try_first(first):
+            return await call(await self._authenticate(deadline_s))
 
     async def _authenticate(self, deadline_s: float) -> Metadata:
         """The header of whoever is logged in, after a login if necessary: one for all tasks."""

@@ -16,13 +16,14 @@ argument. The rules:
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from kvclient.errors import Unavailable
+from kvclient.errors import RequestError, Unavailable
 
 SAY_LITTLE: Final = ("no answer", "cannot connect")
 """Begin the messages of attempts that learnt little, the least first."""
@@ -74,10 +75,22 @@ class Preference:
         self.first = self.endpoints.index(endpoint)
         self.is_proven = True
 
-    def log_in_at(self, endpoint: str) -> None:
-        """``endpoint`` has refused a token: begin there, and not again with a silent one before it."""
-        if endpoint in self.endpoints:  # a call may name any other
-            self.keep(endpoint)
+    @contextlib.contextmanager
+    def try_first(self, endpoint: str) -> Iterator[None]:
+        """``endpoint`` has refused a token: begin there, and not again with a silent one before it.
+
+        If it refuses the login or the call as well, as a standby does, the former one is first again.
+        """
+        if endpoint == self.endpoint or endpoint not in self.endpoints:
+            yield
+            return
+        former = self.first
+        self.keep(endpoint)
+        try:
+            yield
+        except RequestError:
+            self.first, self.is_proven = former, False
+            raise
 
 
 @frozen

@@ -201,10 +201,15 @@ class Session(Calls):
             attempts = Attempts(self._preference, deadline_s, is_write=is_write, only=endpoint)
             return self._unary(attempts, path, body, metadata + age)
 
-        return decode(response, self._authenticated(attempt, deadline_s))
+        return decode(response, self._authenticated(attempt, deadline_s, only=endpoint))
 
-    def _authenticated(self, call: Callable[[Metadata], T], deadline_s: float) -> T:
-        """Make a call with the token; once more with a new one if it was refused for the old one."""
+    def _authenticated(
+        self, call: Callable[[Metadata], T], deadline_s: float, *, only: str | None = None
+    ) -> T:
+        """Make a call with the token; once more with a new one if it was refused for the old one.
+
+        ``only``: the endpoint that the call names, which is not preferred for that.
+        """
         metadata = self._authenticate(deadline_s)
         try:
             return call(metadata)
@@ -214,8 +219,9 @@ class Session(Calls):
         except RequestError as error:
             if not self.needs_login(error, metadata):
                 raise
-            self._preference.log_in_at(error.endpoint)
-        return call(self._authenticate(deadline_s))
+            first = error.endpoint if only is None else self._preference.endpoint
+        with self._preference.try_first(first):
+            return call(self._authenticate(deadline_s))
 
     def _authenticate(self, deadline_s: float) -> Metadata:
         """The header of whoever is logged in, after a login if necessary."""

@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import io
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from etcdwire.errors import AUTH_OLD_REVISION
+from etcdwire import messages as m
+from etcdwire import messages_auth as ma
+from etcdwire.errors import (
+    AUTH_FAILED,
+    AUTH_OLD_REVISION,
+    INVALID_AUTH_TOKEN,
+    LEADER_CHANGED,
+    Code,
+)
 from kvclient import Client, RequestError
+from kvclient.connections import login
 from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.strict_server import Line, StrictServer
@@ -156,3 +166,43 @@ def test_a_clone_has_the_same_login(cluster: Cluster, auth: None) -> None:
         with client.lock("room"), client.clone() as other:
             assert other.get("k") == b"v"
     assert logins.count == 1
+
+
+@both
+@pytest.mark.parametrize("refused", ["login", "call", "nothing"])
+def test_an_endpoint_is_not_preferred_for_refusing_a_token(kind: str, refused: str) -> None:
+    """A client that stayed with a standby could write no more."""
+    standby_paths: list[bytes] = []
+
+    def primary(line: Line, stream_id: int) -> None:
+        if line.paths[stream_id] == login.PATH:
+            line.tell(stream_id, ma.AuthenticateResponse(token="primary"))
+        elif line.paths[stream_id].endswith(b"/Range"):
+            line.fail(stream_id, LEADER_CHANGED.code, LEADER_CHANGED.message)
+        else:
+            line.answer(stream_id)
+
+    def standby(line: Line, stream_id: int) -> None:
+        standby_paths.append(line.paths[stream_id])
+        if login.PATH not in standby_paths:
+            line.fail(stream_id, INVALID_AUTH_TOKEN.code, INVALID_AUTH_TOKEN.message)
+        elif refused == "login":
+            line.fail(stream_id, AUTH_FAILED.code, AUTH_FAILED.message)
+        elif line.paths[stream_id] == login.PATH:
+            line.tell(stream_id, ma.AuthenticateResponse(token="standby"))
+        elif refused == "call" or line.paths[stream_id].endswith(b"/Put"):
+            line.fail(stream_id, Code.FAILED_PRECONDITION, "this cluster is a standby")
+        else:
+            line.tell(stream_id, m.RangeResponse())
+
+    async def story(urls: list[str]) -> None:
+        named = urls[1] if refused == "nothing" else None
+        path, request = b"/etcdserverpb.KV/Range", m.RangeRequest(b"a")
+        async with CLIENTS[kind](urls, timeout_s=PATIENT_S, username="u", password="p") as client:
+            with contextlib.suppress(RequestError):
+                await client.call(path, request, m.RangeResponse, endpoint=named)
+            assert standby_paths
+            await client.put("a", "1")
+
+    with StrictServer(primary) as first, StrictServer(standby) as second:
+        asyncio.run(story([first.url, second.url]))
