@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 from collections.abc import AsyncGenerator, Coroutine, Sequence
 from functools import partial
@@ -241,7 +242,7 @@ class _Candidate:
         Raises:
             LockLostError: the lease ended meanwhile.
         """
-        turn = asyncio.ensure_future(self._become_first())
+        turn = asyncio.ensure_future(self._become_first(lease.ttl_s))
         ends = [asyncio.ensure_future(event.wait()) for event in (lease.lost, given_up)]
         try:
             await asyncio.wait({turn, *ends}, return_when=asyncio.FIRST_COMPLETED)
@@ -255,21 +256,28 @@ class _Candidate:
                 task.cancel()
             await asyncio.gather(turn, *ends, return_exceptions=True)
 
-    async def _become_first(self) -> None:
-        """Goes on although nobody answers: its place is there as long as its lease."""
+    async def _become_first(self, ttl_s: int) -> None:
+        """Goes on although nobody answers: its place is there as long as its lease.
+
+        But only for ``ttl_s``: if the renewals alone get through, it would hold up all others for ever.
+        """
+        loop = asyncio.get_running_loop()
         closed_count = self._client.closed_count
+        give_up_s = math.inf
         while self._client.closed_count == closed_count:
             try:
                 question = find_predecessor(self._prefix, self._revision)
                 before = await ask_awaited(self._client, question)
                 if before is None:
                     return
+                give_up_s = math.inf
                 with contextlib.suppress(asyncio.TimeoutError):
                     await within(
                         WATCH_S, self._wait_for_deletion(before.key, before.next_revision)
                     )
             except Unavailable:
-                if self._client.closed_count != closed_count:
+                give_up_s = min(give_up_s, loop.time() + ttl_s)
+                if self._client.closed_count != closed_count or loop.time() >= give_up_s:
                     raise
                 await asyncio.sleep(ROUND_PAUSE_S)
         raise Unavailable("closed")
@@ -332,7 +340,7 @@ class AsyncLock(_Candidate):
 
         Raises:
             LockLostError: the lease ended while waiting, or somebody deleted the key.
-            KvClientError: the cluster does not answer before it is in the queue.
+            KvClientError: the cluster does not answer; once it is in the queue, for up to ``ttl_s``.
         """
         try:
             asker = asyncio.current_task()

@@ -11,6 +11,7 @@ else has got it. What it protects is written with ``guarded_txn``, or elsewhere 
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -156,6 +157,7 @@ class _Candidate:
             lease.lost.set()
             raise
         is_first = is_over = False
+        give_up_s = math.inf
         while True:
             self._check_place(left_count)
             if lease.is_lost:
@@ -164,8 +166,10 @@ class _Candidate:
                 return revision if is_first else 0
             try:
                 is_first = self._is_first(calls, revision, deadline)
+                give_up_s = math.inf
             except Unavailable:
-                if not _may_outlast(lease, deadline):
+                give_up_s = min(give_up_s, time.monotonic() + lease.ttl_s)
+                if not _may_outlast(lease, deadline, give_up_s):
                     raise
                 time.sleep(ROUND_PAUSE_S)
             is_over = deadline is not None and time.monotonic() >= deadline
@@ -279,13 +283,17 @@ def _is_late(error: BaseException, deadline: float | None) -> bool:
     )
 
 
-def _may_outlast(lease: KeptLease, deadline: float | None) -> bool:
+def _may_outlast(lease: KeptLease, deadline: float | None, give_up_s: float) -> bool:
     """Whether a wait goes on although nobody answers: its place is there as long as its lease.
 
     A permanent error may be that of one endpoint, such as a learner, while the others are down.
+
+    At ``give_up_s`` the looks have failed for the lease's whole time. If it lives all the same, say over
+    a connection from before a certificate expired, this candidate would hold up all others for ever.
     """
-    is_over = deadline is not None and deadline - time.monotonic() <= ROUND_PAUSE_S
-    return not (lease.is_lost or is_over)
+    now_s = time.monotonic()
+    is_over = deadline is not None and deadline - now_s <= ROUND_PAUSE_S
+    return not (lease.is_lost or is_over or now_s >= give_up_s)
 
 
 def wait_for_deletion(client: Client, key: bytes, start_revision: int, timeout_s: float) -> None:
@@ -322,7 +330,7 @@ class Lock(_Candidate):
 
         Raises:
             LockLostError: the lease ended while waiting, or somebody deleted the key.
-            KvClientError: the cluster does not answer; once it is in the queue, until its lease ends.
+            KvClientError: the cluster does not answer; once it is in the queue, for up to ``ttl_s``.
         """
         return self._win(None, timeout_s)
 

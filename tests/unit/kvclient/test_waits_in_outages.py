@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from typing import Any
 
 import pytest
@@ -66,6 +66,40 @@ def test_a_wait_of_asyncio_goes_on(outage: Unavailable) -> None:
             assert lock.fencing_token == 7
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+def test_a_wait_ends_when_only_its_renewals_are_answered(kind: str) -> None:
+    """Their connection may be from before a certificate expired. Others wait behind its key."""
+    members, asked = Members(OUTAGES[0]), []
+
+    def answer(request: Any, response: Any) -> Any:
+        asked.append(type(request))
+        if isinstance(request, m.LeaseKeepAliveRequest):
+            return m.LeaseKeepAliveResponse(ID=request.ID, TTL=2)
+        if isinstance(request, m.RangeRequest):
+            assert asked.count(m.LeaseKeepAliveRequest) < 10, "it waits for ever"
+            raise Unavailable("TLS: SSLV3_ALERT_CERTIFICATE_EXPIRED")
+        return members.answer(request, response)
+
+    class Scripted(Client):
+        def clone(self) -> Client:
+            return self
+
+        def call(self, path: bytes, request: Any, response: Any, **_: Any) -> Any:
+            return answer(request, response)
+
+    class Awaited(AsyncClient):
+        async def call(self, path: bytes, request: Any, response: Any, **_: Any) -> Any:
+            return answer(request, response)
+
+    waits: dict[str, Callable[[], object]] = {
+        "blocking": lambda: Lock(Scripted(), "name", 2).acquire(),
+        "asyncio": lambda: asyncio.run(AsyncLock(Awaited(), "name", 2).acquire()),
+    }
+    with pytest.raises(Unavailable, match="EXPIRED"):
+        waits[kind]()
+    assert m.LeaseRevokeRequest in asked
 
 
 def test_a_wait_of_asyncio_ends_with_its_client() -> None:
