@@ -1090,6 +1090,42 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     assert primary.machine.standby.phase == Phase.PRIMARY
 
 
+@pytest.mark.parametrize("primary", ["raftkvd", "retired raftkvd", "etcd"])
+@pytest.mark.parametrize("lags", [False, True])
+def test_a_promotion_by_force_does_not_pass_for_a_planned_one(
+    primary: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, lags: bool
+) -> None:
+    """It comes at each call of the planned one in turn."""
+
+    def promote(calls_before: int) -> bool:
+        """Whether it came."""
+        world = make_quiet_world(clocks, is_etcd=primary == "etcd")
+        standby, ask, calls = world.standbys[1], world.primary.ask, count()
+        if lags:
+            world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
+        if primary.startswith("retired"):
+            world.retire_for(standby.cluster)
+
+        def force(path: bytes, request: Message, response: type[R]) -> R:
+            if next(calls) == calls_before and standby.phase == Phase.FOLLOWING:
+                standby.apply(StandbyCommand(StandbyOp.PROMOTE, is_forced=True))
+                standby.cluster.must("Put", m.PutRequest(b"own"), m.PutResponse)
+            return ask(path, request, response)
+
+        heard: list[ApiError | float] = []
+        monkeypatch.setattr(world.primary, "ask", force)
+        monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(result))
+        standby.promote()
+        if isinstance(heard[0], float):
+            assert not world.takes_writes(world.primary), calls_before
+            assert standby.cluster.machine.standby.promoted_at == world.primary.machine.kv.revision
+        elif standby.phase == Phase.PRIMARY and not standby.cluster.machine.standby.token:
+            assert "took over already" in heard[0].message, calls_before
+        return next(calls) > calls_before
+
+    assert list(takewhile(promote, count()))
+
+
 @pytest.mark.parametrize("quorum", ["none", "knows better", "agrees"])
 def test_one_member_s_word_of_a_retirement_promotes_nobody(
     quorum: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch

@@ -360,6 +360,7 @@ class Lookout(threading.Thread):
             if not asked or status.hand_over not in (0, asked):
                 self._progress.retirement = TWIN
                 return False
+            self._progress.retired_revision = header.revision
             proposals = Proposals(self._host)
             command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=header.revision)
             proposals.submit(encode_standby(command))

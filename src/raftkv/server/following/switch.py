@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from etcdwire.errors import ApiError, Code, RequestError
-from etcdwire.own_services.standby import is_stop_mark
+from etcdwire.own_services.standby import PROMOTED_ALREADY, is_stop_mark
 from kvclient import KvClientError
 from kvclient import RequestError as Refused
 from kvclient.archive.phases import read_status
@@ -76,6 +76,9 @@ DAMAGED: Final = (
 )
 COMPARING: Final = "after a break this standby is still comparing its data with the primary's: try again in a while"
 CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by force"
+OVERTAKEN: Final = (
+    "another promotion came first, perhaps by force, and this one did not stop the primary"
+)
 RAFTKVD_LEFT: Final = "it goes on by itself within 30 seconds, if it has a quorum"
 ETCD_LEFT: Final = (
     "it goes on once this standby reaches it again; until then, unless a standby took over, run "
@@ -195,10 +198,18 @@ class Switch(threading.Thread):
         self._demand_compared()
         return revision
 
-    def _switch(self) -> float:
-        self._prepare()
+    def _switch(self) -> ApiError | float:
+        try:
+            self._prepare()
+        except NotAppliedError:
+            if not self._has_taken_over():
+                raise
         if self._has_taken_over():
-            return 0.0
+            revision = self._host.machine.standby.promoted_at
+            if 0 < self._progress.retired_revision <= revision:
+                return 0.0
+            text = f"raftkv: {PROMOTED_ALREADY.format(revision)}: {OVERTAKEN}"
+            return RequestError(Code.FAILED_PRECONDITION, text)
         confirm_leadership(self._host)  # a former leader's token is here then
         self._note(token=self._host.machine.standby.token or self._host.new_lease_id())
         self._progress.is_switching = True
@@ -357,7 +368,7 @@ class Switch(threading.Thread):
         return (self._host.leader_id, self._host.term) != (self._host.member_id, self._term)
 
     def _has_taken_over(self) -> bool:
-        """Whether a look has completed what a leader before had begun."""
+        """Whether a look has completed what a leader before had begun, or somebody used force."""
         return self._host.machine.standby.phase == Phase.PRIMARY
 
     def _demand_room(self) -> None:
