@@ -407,15 +407,21 @@ class Standby:
             if self.progress.retirement and not (self.world.is_etcd or self.world.proxied):
                 assert self.world.primary.machine.standby.phase == Phase.RETIRED, "wrong advice"
 
-    def promote(self) -> None:
+    def promote(self, *, is_rehearsal: bool = False) -> None:
         if self.phase == Phase.FOLLOWING and self.switching is not self.leader:
             leader = self.switching = self.leader
             has_retired = self.world.primary.machine.standby.phase == Phase.RETIRED
             hear = partial(self.hear, None if has_retired else self.progress)
             looking = self.new_lookout()
-            cast(PrimaryClient, looking.source.client).switching = self.progress
+            if not is_rehearsal:
+                cast(PrimaryClient, looking.source.client).switching = self.progress
             made = Switch(
-                cast(Any, leader), looking, self.progress, hear, ask_room=lambda: self.room
+                cast(Any, leader),
+                looking,
+                self.progress,
+                hear,
+                ask_room=lambda: self.room,
+                is_rehearsal=is_rehearsal,
             )
             self.guard(made.run)
             if self.switching is leader:
@@ -428,6 +434,8 @@ class Standby:
         assert progress is None or not progress.is_promoting
         if isinstance(result, ApiError) and result.code == Code.UNAVAILABLE:
             assert "may still take over" in result.message, result.message
+        if isinstance(result, ApiError) and self.phase == Phase.PRIMARY:
+            assert "took over already" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
             is_doubted = result > 0 and progress is not None and progress.is_doubted
@@ -435,12 +443,9 @@ class Standby:
             primary = self.world.primary
             if not self.world.is_etcd and primary.machine.standby.phase == Phase.PRIMARY:
                 assert not primary.has_late_expiry, "the old primary's revision runs on"
-        elif "could not finish" in result.message:
-            assert self.phase != Phase.PRIMARY, result.message
         elif self.progress is progress and "not promoted" in result.message:
             theirs, ours = self.world.primary.machine.standby, self.cluster.machine.standby
             assert (theirs.phase, theirs.number) != (Phase.RETIRED, ours.hand_over), result.message
-            assert self.phase != Phase.PRIMARY, result.message
 
     def guard(self, run: Callable[[], None]) -> None:
         try:
@@ -1086,42 +1091,58 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
     heard: list[str] = []
     standby.promote()
-    assert "the primary goes on: meanwhile this standby" in heard[0]
+    assert "perhaps by force, the primary goes on" in heard[0]
     assert primary.machine.standby.phase == Phase.PRIMARY
 
 
-@pytest.mark.parametrize("primary", ["raftkvd", "retired raftkvd", "etcd"])
-@pytest.mark.parametrize("lags", [False, True])
+@pytest.mark.parametrize("primary", ["raftkvd", "retired raftkvd", "revived raftkvd", "etcd"])
+@pytest.mark.parametrize("beside", ["nothing", "lag", "new leader", "silence", "dry run"])
 def test_a_promotion_by_force_does_not_pass_for_a_planned_one(
-    primary: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, lags: bool
+    primary: str, beside: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It comes at each call of the planned one in turn."""
+    """It comes before each request and each answer of the planned one in turn."""
 
-    def promote(calls_before: int) -> bool:
+    def promote(steps_before: int) -> bool:
         """Whether it came."""
         world = make_quiet_world(clocks, is_etcd=primary == "etcd")
-        standby, ask, calls = world.standbys[1], world.primary.ask, count()
-        if lags:
+        standby, steps, forced_at_s = world.standbys[1], count(), list[float]()
+        if beside == "lag" or primary.startswith("revived"):
             world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
-        if primary.startswith("retired"):
+        if primary.startswith("re"):
             world.retire_for(standby.cluster)
+        if primary.startswith("revived"):
+            standby.look()  # too early to take over
+            world.primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
+            standby.follow()
+            standby.look()
 
-        def force(path: bytes, request: Message, response: type[R]) -> R:
-            if next(calls) == calls_before and standby.phase == Phase.FOLLOWING:
+        def force(_: Standby) -> None:
+            is_due = next(steps) == steps_before
+            if is_due and beside == "new leader":
+                standby.start()
+                standby.look()
+            if is_due and standby.phase == Phase.FOLLOWING:
                 standby.apply(StandbyCommand(StandbyOp.PROMOTE, is_forced=True))
-                standby.cluster.must("Put", m.PutRequest(b"own"), m.PutResponse)
-            return ask(path, request, response)
+                forced_at_s.append(world.now_s)
+                if beside != "lag":
+                    standby.cluster.must("Put", m.PutRequest(b"own"), m.PutResponse)
+            if forced_at_s and beside == "silence":
+                raise Unavailable("the connection broke", is_ambiguous=True)
 
         heard: list[ApiError | float] = []
-        monkeypatch.setattr(world.primary, "ask", force)
+        monkeypatch.setattr(world, "happen", force)
         monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(result))
-        standby.promote()
-        if isinstance(heard[0], float):
-            assert not world.takes_writes(world.primary), calls_before
+        standby.promote(is_rehearsal=beside == "dry run")
+        if isinstance(heard[0], ApiError):
+            told = heard[0].message
+            assert ("took over already" in told) == (standby.phase == Phase.PRIMARY), told
+            assert not forced_at_s or switch.ETCD_LEFT not in told
+            assert "the primary goes on" not in told or world.takes_writes(world.primary)
+        elif standby.phase == Phase.PRIMARY:
+            assert not world.takes_writes(world.primary), steps_before
             assert standby.cluster.machine.standby.promoted_at == world.primary.machine.kv.revision
-        elif standby.phase == Phase.PRIMARY and not standby.cluster.machine.standby.token:
-            assert "took over already" in heard[0].message, calls_before
-        return next(calls) > calls_before
+        assert all(world.now_s - at_s < 1 for at_s in forced_at_s), "it waits in vain"
+        return next(steps) > steps_before
 
     assert list(takewhile(promote, count()))
 

@@ -340,6 +340,8 @@ class Lookout(threading.Thread):
         self._is_etcd = status is None
         # This cluster took over at that revision before. A third one, with the same ID, may have since.
         may_be_spent = header.revision == here.promoted_at
+        if status is None or status.phase != Phase.RETIRED.name.lower():
+            self._progress.retired_revision = 0  # force may have let it go on
         if status is None:
             self._look_at_stops(header, may_be_spent=may_be_spent)
             return False

@@ -36,7 +36,7 @@ class Progress:
         self.is_switching = False
         """Whether this member has stopped the primary to take over from it."""
         self.retired_revision = 0
-        """The primary's last one, once a look has found it retired in this standby's favour."""
+        """The primary's last one, while looks find it retired in this standby's favour."""
         self.end_changes: Callable[[], None] = lambda: None
         """Ends the connection over which changes are taken: the next one compares both histories."""
         self.endpoint = ""

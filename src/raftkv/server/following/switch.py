@@ -76,9 +76,6 @@ DAMAGED: Final = (
 )
 COMPARING: Final = "after a break this standby is still comparing its data with the primary's: try again in a while"
 CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by force"
-OVERTAKEN: Final = (
-    "another promotion came first, perhaps by force, and this one did not stop the primary"
-)
 RAFTKVD_LEFT: Final = "it goes on by itself within 30 seconds, if it has a quorum"
 ETCD_LEFT: Final = (
     "it goes on once this standby reaches it again; until then, unless a standby took over, run "
@@ -135,12 +132,14 @@ class Switch(threading.Thread):
             result = self._rehearse() if self._is_rehearsal else self._switch()
         except _ReplacedError:
             result = NOT_HERE.copy()
-        except UnconfirmedError as problem:
-            text = f"{problem}. {PENDING}. See `standby status` in a moment"
-            result = RequestError(Code.UNAVAILABLE, f"raftkv: {text}")
-        except (KvClientError, NotAppliedError, DamagedDatabaseError, OSError) as problem:
-            text = f"raftkv: not promoted{self._describe_primary()}: {problem}"
-            result = RequestError(Code.FAILED_PRECONDITION, text)
+        except (
+            UnconfirmedError,
+            KvClientError,
+            NotAppliedError,
+            DamagedDatabaseError,
+            OSError,
+        ) as problem:
+            result = self._judge(problem)
         except Exception as problem:  # noqa: BLE001 - our bug: who asked hears of it
             _LOG.exception("a promotion failed")
             result = RequestError(Code.INTERNAL, f"raftkv: {type(problem).__name__}: {problem}")
@@ -149,6 +148,21 @@ class Switch(threading.Thread):
             self._lookout.source.client.close()
         with contextlib.suppress(RuntimeError):  # the member stops
             self._host.loop.call_soon_threadsafe(self._done, result)
+
+    def _judge(self, problem: Exception) -> ApiError | float:
+        """What to say of an attempt that did not get through. Another one may have, at any step."""
+        if isinstance(problem, UnconfirmedError) and not self._has_taken_over():
+            text = f"raftkv: {problem}. {PENDING}. See `standby status` in a moment"
+            return RequestError(Code.UNAVAILABLE, text)
+        primary = self._describe_primary()  # first: that may take long
+        if not self._has_taken_over():
+            text = f"raftkv: not promoted{primary}: {problem}"
+            return RequestError(Code.FAILED_PRECONDITION, text)
+        revision = self._host.machine.standby.promoted_at
+        text = f"raftkv: {PROMOTED_ALREADY.format(revision)}"
+        if not 0 < self._progress.retired_revision <= revision:
+            return RequestError(Code.FAILED_PRECONDITION, f"{text}, perhaps by force{primary}")
+        return RequestError(Code.FAILED_PRECONDITION, text) if self._is_rehearsal else 0.0
 
     def _describe_primary(self) -> str:
         """What became of the primary. The call that ends its stop may have failed, too."""
@@ -159,6 +173,8 @@ class Switch(threading.Thread):
             stops = self._read_stops()
             if not any(stops):
                 return "" if stops else ", the primary goes on"
+        if self._way_out == ETCD_LEFT and self._has_taken_over():  # no look ends its alarm now
+            return ", and the primary may take writes unless its alarm CORRUPT is on"
         return f", and the primary may still refuse writes ({self._way_out})"
 
     def _read_stops(self) -> list[bool]:
@@ -178,8 +194,6 @@ class Switch(threading.Thread):
     def _rehearse(self) -> float:
         """Everything but the commands that stop and begin; returns how long it took."""
         self._prepare()
-        if self._has_taken_over():
-            raise NotAppliedError("an attempt of before was completed just now: it took over")
         if read_status(self._lookout.source.client) is not None:
             demand_prepared(self._lookout.source.client)
         began_s = time.monotonic()
@@ -198,18 +212,8 @@ class Switch(threading.Thread):
         self._demand_compared()
         return revision
 
-    def _switch(self) -> ApiError | float:
-        try:
-            self._prepare()
-        except NotAppliedError:
-            if not self._has_taken_over():
-                raise
-        if self._has_taken_over():
-            revision = self._host.machine.standby.promoted_at
-            if 0 < self._progress.retired_revision <= revision:
-                return 0.0
-            text = f"raftkv: {PROMOTED_ALREADY.format(revision)}: {OVERTAKEN}"
-            return RequestError(Code.FAILED_PRECONDITION, text)
+    def _switch(self) -> float:
+        self._prepare()
         confirm_leadership(self._host)  # a former leader's token is here then
         self._note(token=self._host.machine.standby.token or self._host.new_lease_id())
         self._progress.is_switching = True
@@ -231,7 +235,9 @@ class Switch(threading.Thread):
             proposals.submit(encode_standby(command))
             proposals.finish()
         except NotAppliedError as error:
-            if self._has_taken_over():  # the lookout saw the primary retired, and was first
+            if self._has_taken_over():  # the lookout saw the primary retired, or force was first
+                if isinstance(primary, StoppedEtcd):
+                    primary.retire()  # a later leader may have let it go on before that
                 return time.monotonic() - began_s
             text = "the primary has stopped, but this member could not finish the promotion"
             raise UnconfirmedError(f"{text}: {error}") from None
@@ -249,14 +255,13 @@ class Switch(threading.Thread):
         """Have everything here that can be while the primary takes writes.
 
         Raises:
-            NotAppliedError: the standby does not keep up, or has no room.
+            NotAppliedError: the standby does not keep up, has no room, or has taken over.
         """
         self._await_comparison()
         self._demand_disks()
         self._demand_room()
         self._lookout.look(is_whole=True)
-        if self._has_taken_over():
-            return
+        self._demand_standby()
         status = read_status(self._lookout.source.client)
         if status is None:
             self._demand_primary()
@@ -267,6 +272,7 @@ class Switch(threading.Thread):
         self._draw_level()
         self._await_comparison()  # the calls above outlast a break
         self._demand_disks()  # what has arrived meanwhile may have filled them
+        self._demand_standby()
 
     def _demand_same_history(self) -> None:
         """Compare with who will get the stop, as far as that is quickly done.
@@ -371,6 +377,15 @@ class Switch(threading.Thread):
         """Whether a look has completed what a leader before had begun, or somebody used force."""
         return self._host.machine.standby.phase == Phase.PRIMARY
 
+    def _demand_standby(self) -> None:
+        """End an attempt that another one has overtaken: no more changes arrive.
+
+        Raises:
+            NotAppliedError: this cluster has taken over.
+        """
+        if self._has_taken_over():
+            raise NotAppliedError(CHANGED)
+
     def _demand_room(self) -> None:
         """Leave the primary its role while an alarm, or this member's disk, would stop writes here.
 
@@ -413,6 +428,7 @@ class Switch(threading.Thread):
     def _catch_up(self, revision: int, deadline: float | None = None) -> None:
         deadline = deadline or time.monotonic() + CATCH_UP_S
         while self._host.machine.kv.revision < revision:
+            self._demand_standby()
             if self._progress.is_switching and (self._progress.error or self._is_replaced()):
                 raise NotAppliedError(self._progress.error or NOT_LEADING)  # as writers wait
             if time.monotonic() > deadline:
