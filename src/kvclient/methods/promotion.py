@@ -42,7 +42,8 @@ def promote_standby(
             raise
         now = _read_part(client)
         is_promoted = now.phase == "primary" and now.promoted_at > 0
-        if is_promoted and may_be_done and before and _is_planned(before, now):
+        is_planned = is_promoted and may_be_done and before and _is_planned(before, now)
+        if is_planned and _is_of_earlier_release(client):
             return m.PromoteResponse(now.header, now.promoted_at)
         if has_lost_access or not (is_promoted or has_failed):
             raise
@@ -56,6 +57,16 @@ def _is_planned(before: m.StandbyStatusResponse, now: m.StandbyStatusResponse) -
     """Whether it took over between both, with all that its primary was known to have: force may not."""
     was_following = before.is_reader and before.phase == "following"
     return was_following and now.promoted_at >= before.source_revision
+
+
+def _is_of_earlier_release(client: Client) -> bool:
+    """Whether it knows no dry run. A later one refuses that after a promotion, and means each refusal."""
+    try:
+        with closing(client.dial()) as connection:
+            connection.unary(m.SERVICE + b"Rehearse", b"", client.share_s)
+    except KvClientError as error:
+        return isinstance(error, RequestError) and error.code == Code.UNIMPLEMENTED
+    return False
 
 
 def _read_part(client: Client) -> m.StandbyStatusResponse:

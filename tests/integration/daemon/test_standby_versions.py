@@ -13,6 +13,7 @@ from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine.paths import Paths
 from kvclient import Client, ClientTLS, RequestError
 from kvclient.archive.phases import read_part
+from kvclient.methods.promotion import promote_standby
 from raftkv.replica.members.levels import STANDBYS
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_versions import unpack, upgrade, write_and_compare
@@ -140,6 +141,30 @@ def test_a_released_standby_is_promoted_just_after_a_password_has_changed(
             source.user_change_password(user, "another")
             assert standby_command(standby, "promote", "--user=root:secret") == 0
             assert "up to revision 2" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("password", ["secret", "wrong"])
+def test_who_is_refused_does_not_take_another_promotion_for_their_own(
+    tmp_path: Path, password: str
+) -> None:
+    """Only a released member refuses what it has carried out."""
+    (tmp_path / "password").write_text("secret")
+    flags = ("--follow-user=root", f"--follow-password-file={tmp_path / 'password'}")
+    with Cluster("raftkv", tmp_path) as primary, primary.client() as source:
+        for name in ("root", "ann"):
+            source.user_add(name, "secret")
+        source.user_grant_role("root", "root")
+        source.auth_enable()
+        with (
+            standby_of(primary, tmp_path / "standby", 1, *flags) as standby,
+            standby.client() as anybody,
+            standby.client(username="ann", password=password) as client,
+        ):
+            wait_for(lambda: read_part(anybody).phase == "following", 20, "it has a copy")
+            before = read_part(anybody)
+            assert standby_command(standby, "promote", "--force", "--user=root:secret") == 0
+            with pytest.raises(RequestError, match=r"permission denied|authentication failed"):
+                promote_standby(client, before, force=False)
 
 
 def test_a_released_member_has_no_dry_run(
