@@ -49,6 +49,7 @@ from raftkv.server.following.proposals import (
     DISK_FULL,
     NotAppliedError,
     Proposals,
+    confirm_leadership,
     list_client_urls,
 )
 from raftkv.server.following.room import Room
@@ -373,6 +374,7 @@ class Standby:
     def regain(self) -> None:
         """The same member leads again, after another one that did nothing."""
         self.cluster.term = Term(self.cluster.term + 1)
+        self.lookout.stop()  # a look that has begun goes on
         self.begin()
 
     def new_lookout(self) -> Lookout:
@@ -794,6 +796,74 @@ def test_answers_of_a_former_lead_replace_no_newer_ones(
     monkeypatch.setattr(PrimarySource, "read_lease_times", read_slowly)
     standby.look()
     assert standby.cluster.machine.lessor.leases[5].granted_s == 86400
+
+
+@pytest.mark.parametrize("kind", ["raftkvd", "etcd", "old etcd"])
+def test_a_look_of_a_former_lead_ends_no_stop_of_a_later_one(
+    kind: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It hangs while its member loses the lead and has it back, up to any step of a promotion."""
+
+    def promote(hangs_at: int, goes_on_at: int) -> bool:
+        """Whether it went on within the promotion."""
+        world = make_quiet_world(clocks, is_etcd=kind != "raftkvd")
+        world.primary.is_old_etcd = kind == "old etcd"
+        standby, looked, switched = world.standbys[1], count(), count()
+
+        def interleave(_: Standby) -> None:
+            if world.task is not None:
+                if next(looked) == hangs_at:
+                    world.task.pause()
+            elif next(switched) == goes_on_at and world.paused:
+                world.paused.pop().resume()
+                world.write()
+
+        monkeypatch.setattr(world, "happen", interleave)
+        Task(world, standby.look).resume()
+        standby.regain()
+        standby.follow()
+        standby.promote()
+        has_more_steps = next(switched) > goes_on_at
+        world.settle()
+        return has_more_steps
+
+    for hangs_at in (0, 3):
+        assert list(takewhile(partial(promote, hangs_at), count()))
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_look_ends_no_stop_whose_promotion_may_still_be_committed(
+    clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch, *, is_old: bool
+) -> None:
+    """The look's entry is the last one that its leader commits. The next leader has the promotion."""
+    world = make_quiet_world(clocks, is_etcd=True)
+    world.primary.is_old_etcd = is_old
+    standby, retire = world.standbys[1], etcd_stop.StoppedEtcd.retire
+    logged: list[bytes] = []
+
+    def confirm_slowly(host: Any) -> None:
+        confirm_leadership(host)
+        assert world.task is not None
+        world.task.pause()
+
+    def lose_lead(command: bytes, waiter: Waiter) -> None:
+        logged.append(command)
+        waiter.rejected(Rejected((), Rejection.LEADER_CHANGED))
+
+    def retire_beside_a_look(stopped: etcd_stop.StoppedEtcd) -> None:
+        retire(stopped)
+        monkeypatch.setattr(lookout, "confirm_leadership", confirm_slowly)
+        Task(world, standby.look).resume()
+        monkeypatch.setattr(lookout, "confirm_leadership", confirm_leadership)
+        monkeypatch.setattr(standby.leader, "propose", lose_lead)
+
+    monkeypatch.setattr(etcd_stop.StoppedEtcd, "retire", retire_beside_a_look)
+    standby.promote()
+    world.paused.pop().resume()
+    standby.cluster.apply(logged[0])
+    standby.start()
+    world.settle()
+    assert world.promotions
 
 
 @pytest.mark.parametrize("lost_count", [1, 2, 1000])

@@ -394,10 +394,11 @@ class Lookout(threading.Thread):
             self._progress.retirement = ""
             return
         alarms = client.alarm_list()
-        confirm_leadership(self._host)  # so none of them is of a later leader
+        may_end = ask_loop(self._host, self._may_end_stops)  # else a promotion may yet be proposed
+        confirm_leadership(self._host)  # so none is pending, and no alarm is of a later leader
         cluster_id, names = self._host.cluster_id, list_names(self._host)
         ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, names)]
-        may_end = ask_loop(self._host, self._may_end_stops)
+        may_end = may_end and ask_loop(self._host, self._may_end_stops)
         if may_end and may_be_spent and any(alarm.kind == etcd_stop.KIND for alarm in ours):
             self._progress.retirement = SPENT
             return
@@ -410,8 +411,9 @@ class Lookout(threading.Thread):
             self._progress.retirement = DAMAGED if others and self._is_etcd else ""
 
     def _may_end_stops(self) -> bool:
+        """Not once it was stopped: its member may lead again, and it hears of no switch begun since."""
         is_following = self._host.machine.standby.phase == Phase.FOLLOWING
-        return is_following and not self._progress.is_switching
+        return is_following and not (self._progress.is_switching or self._is_over.is_set())
 
     def _read_here(self) -> _Here:
         machine = self._host.machine

@@ -143,7 +143,8 @@ class Following:
             refusal = RequestError(
                 Code.FAILED_PRECONDITION, f"raftkv: not promoted: {self._obstacle}"
             )
-        if refusal is not None or self._threads is None:
+        # The next tick replaces those of a former term, by a lookout that would end this switch's stop.
+        if refusal is not None or self._threads is None or self._term != self._host.term:
             done(refusal or NOT_HERE.copy())
             return
         if self._switch is not None and self._switch.is_alive():

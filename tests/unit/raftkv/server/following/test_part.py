@@ -115,6 +115,24 @@ def test_a_standby_that_is_promoted_and_retires_within_a_tick_begins_anew() -> N
         part.stop()
 
 
+def test_no_promotion_begins_beside_the_threads_of_a_former_lead() -> None:
+    """The next tick begins new ones, which would not know of it and end its stop."""
+    host = Host("--follow=http://127.0.0.1:1")
+    loop = cast(Any, host).loop = asyncio.new_event_loop()
+    loop.close()  # so the threads ask nobody
+    part = following(host, Clock())
+    host.machine.standby.phase = Phase.FOLLOWING
+    heard: list[object] = []
+    try:
+        part.tick()
+        host.term = Term(host.term + 2)
+        part.switch_over(heard.append, is_rehearsal=False)
+    finally:
+        part.stop()
+    assert len(heard) == 1
+    assert sm.LEADER_ONLY in str(heard[0])
+
+
 def test_of_two_standbys_that_take_over_at_once_one_is_refused() -> None:
     """Their commands may share an entry, and with it the number of the handing over."""
     host = Host()
