@@ -436,6 +436,8 @@ class Standby:
         assert progress is None or not progress.is_promoting
         if isinstance(result, ApiError) and result.code == Code.UNAVAILABLE:
             assert "may still take over" in result.message, result.message
+            is_stopped = not self.world.takes_writes(self.world.primary)
+            assert is_stopped or "the primary has stopped" not in result.message, result.message
         if isinstance(result, ApiError) and self.phase == Phase.PRIMARY:
             assert "took over already" in result.message, result.message
         if isinstance(result, float):
@@ -864,6 +866,27 @@ def test_a_look_ends_no_stop_whose_promotion_may_still_be_committed(
     standby.start()
     world.settle()
     assert world.promotions
+
+
+def test_a_replaced_leader_does_not_call_an_etcd_stopped_that_went_on(
+    clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Who believed that would finish by force, and lose what was written since."""
+    world = make_quiet_world(clocks, is_etcd=True)
+    standby, retire = world.standbys[1], etcd_stop.StoppedEtcd.retire
+
+    def retire_and_be_replaced(stopped: etcd_stop.StoppedEtcd) -> None:
+        retire(stopped)
+        standby.start()
+        standby.look()
+
+    heard: list[str] = []
+    monkeypatch.setattr(etcd_stop.StoppedEtcd, "retire", retire_and_be_replaced)
+    monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
+    standby.promote()
+    assert world.takes_writes(world.primary)
+    assert "may take writes again" in heard[0]
+    assert "has stopped" not in heard[0]
 
 
 @pytest.mark.parametrize("lost_count", [1, 2, 1000])

@@ -81,9 +81,14 @@ ETCD_LEFT: Final = (
     "it goes on once this standby reaches it again; until then, unless a standby took over, run "
     "`etcdctl alarm disarm` there"
 )
+RAFTKVD_UNFINISHED: Final = (
+    "the primary has stopped, but this member could not finish the promotion"
+)
+ETCD_UNFINISHED: Final = "the primary may take writes again at any moment, as this member could not finish the promotion"
+"""Whoever leads next ends the alarm, unless the command is in its log."""
 PENDING: Final = (
-    "This standby may still take over, also after a restart or once it has a quorum again, so leave the "
-    "primary stopped"
+    "This standby may still take over, also after a restart or once it has a quorum again, so do not let "
+    "the primary go on yourself"
 )
 """The command may be in a member's log, and nobody asks the primary again when it is committed."""
 _LOG: Final = logging.getLogger("raftkv.following")
@@ -239,7 +244,7 @@ class Switch(threading.Thread):
                 if isinstance(primary, StoppedEtcd):
                     primary.retire()  # a later leader may have let it go on before that
                 return time.monotonic() - began_s
-            text = "the primary has stopped, but this member could not finish the promotion"
+            text = ETCD_UNFINISHED if isinstance(primary, StoppedEtcd) else RAFTKVD_UNFINISHED
             raise UnconfirmedError(f"{text}: {error}") from None
         return time.monotonic() - began_s
 
