@@ -30,13 +30,11 @@ from etcdwire.changes.rows import key_of, origin_of
 from etcdwire.errors import ApiError, Code
 from etcdwire.messages_auth import AuthRoleAddRequest, HeaderOnly
 from etcdwire.own_services.standby import SERVICE, StandbyStatusResponse, is_stop_mark
-from etcdwire.protobuf import Message, decode, encode
+from etcdwire.protobuf import Message, decode
 from kvclient import Client, KvClientError, RequestError, Unavailable
 from kvclient.archive.phases import read_part
 from kvclient.methods.applied_index import TEMPORARY_ROLE
-from raftkv.api.access import Caller
 from raftkv.api.host import Waiter
-from raftkv.api.services import UNARY
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import VOID, Phase, StandbyCommand, StandbyOp, encode_standby
@@ -56,11 +54,9 @@ from raftkv.server.following.room import Room
 from raftkv.server.following.source import TIMEOUT_S, Source
 from raftkv.server.following.status import Progress
 from raftkv.server.following.switch import Switch
-from raftkv.server.settings.config import check
-from raftkv.server.settings.flags import read
 from raftkv.server.settings.following import FollowSettings
-from raftkv.values import ClusterId, Member, MemberId, Membership, Term
-from tests.kit.one_member import OneMember
+from raftkv.values import MemberId, Term
+from tests.simulation.promotions.cluster import Cluster
 
 SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 150
 MUTANT_SEEDS = 300
@@ -71,63 +67,11 @@ CALLS_MAX = 2000
 """Of one switch."""
 DEPTH_MAX = 2
 """So many things happen within each other; without a limit some seeds never end."""
-METHODS = {method.path: method for method in UNARY}
 R = TypeVar("R", bound=Message)
 
 
 class KilledError(BaseException):
     """The process of a standby's leader ended."""
-
-
-class Cluster(OneMember):
-    """A cluster in one member."""
-
-    def __init__(self, number: int, chance: random.Random, name: str = "") -> None:
-        super().__init__()
-        self.client_url = f"http://{name or number}"
-        self.cluster_id = ClusterId(number)
-        self.headers = type(self.headers)(number, 2)
-        self.config = check(read((), {}))
-        self.loop = SimpleNamespace(call_soon_threadsafe=lambda run, *given: run(*given))
-        self.new_lease_id = lambda: chance.getrandbits(62)  # type: ignore[method-assign]
-        self.is_old_etcd = False
-        self.obeyed: set[int] = set()
-        """By an old etcd: the kind of alarm that began last, unless one has ended since."""
-        self.log: list[bytes] = []
-        self.has_late_expiry = False
-        """Whether one may wait for the disk: the leader decided it before it applied a stop."""
-
-    def apply(self, command: bytes) -> object:
-        self.log.append(command)
-        was_held, result = self.machine.lessor.is_held, super().apply(command)
-        self.has_late_expiry = self.machine.lessor.is_held and not was_held
-        return result
-
-    @property
-    def membership(self) -> Membership:
-        me = Member(self.member_id, "m", ("http://p",), (self.client_url,))
-        return Membership({self.member_id: me}, level=3)
-
-    def ask(self, path: bytes, request: Message, response: type[R]) -> R:
-        before = {kind for _, kind in self.machine.alarms.active}
-        answer = self.call_bytes(METHODS[path], encode(request), Caller())
-        while path.endswith(b"/HashKV") and answer.body is None and answer.error is None:
-            self.later.pop(0)()
-        after = {kind for _, kind in self.machine.alarms.active}
-        if after != before:
-            self.obeyed = after - before
-        if answer.error is not None:
-            raise RequestError(answer.error.code, answer.error.message)
-        assert answer.body is not None
-        found = decode(response, answer.body)
-        if isinstance(found, m.StatusResponse) and self.is_old_etcd:
-            found.version = "3.4.23"
-            found.dbSizeInUse = 1 << 30  # so no comparison finds the deletions that it withholds
-        return found
-
-    def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
-        request = m.AlarmRequest(action, member_id, kind)
-        self.ask(b"/etcdserverpb.Maintenance/Alarm", request, m.AlarmResponse)
 
 
 class StaleMember(Cluster):
@@ -887,6 +831,19 @@ def test_a_replaced_leader_does_not_call_an_etcd_stopped_that_went_on(
     assert world.takes_writes(world.primary)
     assert "may take writes again" in heard[0]
     assert "has stopped" not in heard[0]
+
+
+def test_a_promotion_says_that_the_primary_was_retired_meanwhile(
+    clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Then neither cluster takes writes."""
+    world = make_quiet_world(clocks, is_etcd=False)
+    standby, heard = world.standbys[1], list[str]()
+    retire = encode_standby(StandbyCommand(StandbyOp.RETIRE, is_forced=True))
+    monkeypatch.setattr(Switch, "_demand_compared", lambda _: world.primary.apply(retire))
+    monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
+    standby.promote()
+    assert "not promoted, and the primary is retired" in heard[0]
 
 
 @pytest.mark.parametrize("lost_count", [1, 2, 1000])

@@ -25,6 +25,7 @@ from raftkv.replica.state.standby import (
     Phase,
     StandbyCommand,
     StandbyOp,
+    StandbyState,
     describe,
     encode_standby,
     read_description,
@@ -175,15 +176,17 @@ class Switch(threading.Thread):
             is_plain = self._progress.retirement or self._is_rehearsal
             return "" if is_plain else ", this attempt did not stop the primary"
         with contextlib.suppress(KvClientError):
-            stops = self._read_stops()
+            part, stops = self._read_stops()
+            if part.phase == Phase.RETIRED:
+                return f", and the primary is {describe(part)}"
             if not any(stops):
                 return "" if stops else ", the primary goes on"
         if self._way_out == ETCD_LEFT and self._has_taken_over():  # no look ends its alarm now
             return ", and the primary may take writes unless its alarm CORRUPT is on"
         return f", and the primary may still refuse writes ({self._way_out})"
 
-    def _read_stops(self) -> list[bool]:
-        """For each stop that a quorum of the primary confirms, whether it is this standby's."""
+    def _read_stops(self) -> tuple[StandbyState, list[bool]]:
+        """The primary's part, and for each stop whether it is this standby's. A quorum confirms both."""
         host, source = self._host, self._lookout.source
         part = read_description(source.list_errors(source.read_header()))
         stops = [
@@ -194,7 +197,7 @@ class Switch(threading.Thread):
         if part.phase != Phase.PRIMARY:
             is_for_us = is_successor(list_client_urls(host), part.other)
             stops.append(is_for_us and part.phase == Phase.HANDING_OVER)
-        return stops
+        return part, stops
 
     def _rehearse(self) -> float:
         """Everything but the commands that stop and begin; returns how long it took."""
@@ -240,12 +243,11 @@ class Switch(threading.Thread):
             proposals.submit(encode_standby(command))
             proposals.finish()
         except NotAppliedError as error:
-            if self._has_taken_over():  # the lookout saw the primary retired, or force was first
-                if isinstance(primary, StoppedEtcd):
-                    primary.retire()  # a later leader may have let it go on before that
-                return time.monotonic() - began_s
-            text = ETCD_UNFINISHED if isinstance(primary, StoppedEtcd) else RAFTKVD_UNFINISHED
-            raise UnconfirmedError(f"{text}: {error}") from None
+            # Even if its alarm is still on: a later leader's call that ends it may be on its way.
+            if isinstance(primary, StoppedEtcd):
+                raise UnconfirmedError(f"{ETCD_UNFINISHED}: {error}") from None
+            if not self._has_taken_over():  # by the lookout, or by force
+                raise UnconfirmedError(f"{RAFTKVD_UNFINISHED}: {error}") from None
         return time.monotonic() - began_s
 
     def _note(self, *, token: int = 0, hand_over: int = 0) -> None:

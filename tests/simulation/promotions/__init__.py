@@ -1,0 +1,1 @@
+"""Promotions of standbys, without sockets."""

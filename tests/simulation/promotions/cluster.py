@@ -1,0 +1,71 @@
+"""The real API and state machine, which also play an etcd."""
+
+from __future__ import annotations
+
+import random
+from types import SimpleNamespace
+from typing import TypeVar
+
+from etcdwire import messages as m
+from etcdwire.protobuf import Message, decode, encode
+from kvclient import RequestError
+from raftkv.api.access import Caller
+from raftkv.api.services import UNARY
+from raftkv.server.settings.config import check
+from raftkv.server.settings.flags import read
+from raftkv.values import ClusterId, Member, Membership
+from tests.kit.one_member import OneMember
+
+METHODS = {method.path: method for method in UNARY}
+R = TypeVar("R", bound=Message)
+
+
+class Cluster(OneMember):
+    """A cluster in one member."""
+
+    def __init__(self, number: int, chance: random.Random, name: str = "") -> None:
+        super().__init__()
+        self.client_url = f"http://{name or number}"
+        self.cluster_id = ClusterId(number)
+        self.headers = type(self.headers)(number, 2)
+        self.config = check(read((), {}))
+        self.loop = SimpleNamespace(call_soon_threadsafe=lambda run, *given: run(*given))
+        self.new_lease_id = lambda: chance.getrandbits(62)  # type: ignore[method-assign]
+        self.is_old_etcd = False
+        self.obeyed: set[int] = set()
+        """By an old etcd: the kind of alarm that began last, unless one has ended since."""
+        self.log: list[bytes] = []
+        self.has_late_expiry = False
+        """Whether one may wait for the disk: the leader decided it before it applied a stop."""
+
+    def apply(self, command: bytes) -> object:
+        self.log.append(command)
+        was_held, result = self.machine.lessor.is_held, super().apply(command)
+        self.has_late_expiry = self.machine.lessor.is_held and not was_held
+        return result
+
+    @property
+    def membership(self) -> Membership:
+        me = Member(self.member_id, "m", ("http://p",), (self.client_url,))
+        return Membership({self.member_id: me}, level=3)
+
+    def ask(self, path: bytes, request: Message, response: type[R]) -> R:
+        before = {kind for _, kind in self.machine.alarms.active}
+        answer = self.call_bytes(METHODS[path], encode(request), Caller())
+        while path.endswith(b"/HashKV") and answer.body is None and answer.error is None:
+            self.later.pop(0)()
+        after = {kind for _, kind in self.machine.alarms.active}
+        if after != before:
+            self.obeyed = after - before
+        if answer.error is not None:
+            raise RequestError(answer.error.code, answer.error.message)
+        assert answer.body is not None
+        found = decode(response, answer.body)
+        if isinstance(found, m.StatusResponse) and self.is_old_etcd:
+            found.version = "3.4.23"
+            found.dbSizeInUse = 1 << 30  # so no comparison finds the deletions that it withholds
+        return found
+
+    def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
+        request = m.AlarmRequest(action, member_id, kind)
+        self.ask(b"/etcdserverpb.Maintenance/Alarm", request, m.AlarmResponse)
