@@ -1,0 +1,388 @@
+"""Promotions whose threads, requests and entries hang at any step, and go on at any other.
+
+Meanwhile leaders change, return and die, clients write, and operators promote again, rehearse, use
+force, and end an etcd's alarm when the manual lets them. Everything of a member's part runs as it is,
+but for the thread that takes changes.
+"""
+
+from __future__ import annotations
+
+import queue
+import random
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, TypeVar, cast
+
+import pytest
+
+from etcdwire import messages as m
+from etcdwire.errors import ApiError, Code
+from etcdwire.own_services.standby import SERVICE
+from etcdwire.protobuf import Message, decode
+from kvclient import Client, KvClientError, RequestError, Unavailable
+from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
+from raftkv.server.chores import OwnWaiter
+from raftkv.server.following import calls, follower, lookout, proposals, status, switch
+from raftkv.server.following.course import Course, Standing
+from raftkv.server.following.part import HAND_OVER_S, Following
+from raftkv.server.following.proposals import NotAppliedError, Proposals
+from raftkv.server.following.room import Room
+from raftkv.server.following.source import TIMEOUT_S, Source
+from raftkv.server.following.status import Progress
+from tests.simulation.promotions.cluster import Cluster
+from tests.simulation.promotions.replicated import Member, Standby
+from tests.simulation.promotions.scheduler import (
+    HOLDS_S,
+    Event,
+    KilledError,
+    Mailbox,
+    Scheduler,
+    Semaphore,
+    Task,
+)
+
+TROUBLE_S = 20.0
+STOPS = (b"/Alarm", b"/HandOver", b"/Retire")
+R = TypeVar("R", bound=Message)
+T = TypeVar("T")
+
+
+class Link(Client):
+    """Calls to the primary. A request may still arrive when its sender has given up."""
+
+    def __init__(self, race: Race) -> None:
+        super().__init__("http://primary")
+        self._race = race
+
+    def call(self, path: bytes, request: Message, response: type[R], **_: Any) -> R:
+        ask = partial(self._race.ask_primary, path, request, response)
+        if isinstance(request, m.AlarmRequest):
+            self._race.note_alarm(request)
+        return self.send(ask, is_decisive=path.endswith(STOPS))
+
+    def dial(self, timeout_s: float | None = None) -> Any:
+        """For the ends of alarms, which arrive together."""
+
+        def unary_many(path: bytes, bodies: Sequence[bytes], *_: object) -> list[object]:
+            ask = partial(self._race.ask_primary, path, response=m.AlarmResponse)
+            requests = [decode(m.AlarmRequest, body) for body in bodies]
+            for request in requests:
+                self._race.note_alarm(request)
+            return self.send(lambda: [ask(one) for one in requests], is_decisive=True)
+
+        return SimpleNamespace(unary_many=unary_many, close=lambda: None)
+
+    def send(self, ask: Callable[[], T], *, is_decisive: bool = False) -> T:
+        scheduler, answers = self._race.scheduler, list[T | RequestError]()
+        hold_share = self._race.decisive_share * is_decisive
+
+        def arrive() -> None:
+            try:
+                answer: T | RequestError = ask()
+            except RequestError as error:
+                answer = error
+            if is_decisive:
+                self._race.write()
+                if scheduler.chance.random() < 0.3:
+                    scheduler.hurry()
+            scheduler.soon(partial(answers.append, answer), task.pace_s, hold_share)
+
+        task = cast(Task, scheduler.task)
+        if task.is_killed:
+            raise KilledError
+        if not is_decisive and scheduler.chance.random() < 0.7:  # more seeds in the same time
+            return ask()
+        scheduler.soon(arrive, task.pace_s, hold_share)
+        if not scheduler.wait(lambda: answers, TIMEOUT_S):
+            raise Unavailable("no answer in time", is_ambiguous=True)
+        self._race.is_decided = is_decisive
+        if isinstance(answers[0], RequestError):
+            raise answers[0]
+        return answers[0]
+
+
+class LinkedSource(Source):
+    """Without a socket."""
+
+    def __init__(self, race: Race) -> None:
+        self.client = Link(race)
+
+    def pin(self, seen: m.ResponseHeader) -> Source:
+        return self
+
+    def read_lease_times(self, lease_ids: Sequence[int]) -> dict[int, int]:
+        found = {lease_id: self.client.lease_time_to_live(lease_id) for lease_id in lease_ids}
+        return {lease_id: left.granted_s for lease_id, left in found.items() if left is not None}
+
+
+class Reader:
+    """Stands for ``Follower``: it brings changes, and the primary is never replaced."""
+
+    def __init__(self, race: Race, member: Member, progress: Progress) -> None:
+        self._race, self._member = race, member
+        self._is_over = False
+        progress.compared_at_s = 0.0
+
+    def start(self) -> None:
+        self._member.start_thread("follow", self._run)
+
+    def stop(self) -> None:
+        self._is_over = True
+
+    def _run(self) -> None:
+        scheduler, term = self._race.scheduler, self._member.term
+        ours, theirs = self._member.machine, self._race.primary.machine.kv
+        while scheduler.wait(lambda: self._is_over or ours.kv.revision < theirs.revision):
+            if self._is_over or ours.standby.phase != Phase.FOLLOWING:
+                return
+            header = m.ResponseHeader(1, revision=theirs.revision)
+            course = Course(Standing(ours.standby, ours.kv.revision), header)
+            try:
+                for command in course.take(1, list(theirs.history(course.start_revision))):
+                    made = Proposals(cast(Any, self._member), term=term)
+                    made.submit(command)
+                    made.finish()
+            except NotAppliedError:
+                scheduler.sleep(0.5)
+
+
+class Race:
+    """The story of one seed."""
+
+    def __init__(self, seed: int) -> None:
+        self.chance = chance = random.Random(seed)
+        self.scheduler = Scheduler(chance)
+        self.is_etcd = seed % 3 > 0
+        self.primary = Cluster(1, chance)
+        self.primary.is_old_etcd = seed % 3 == 2
+        self.standbys: list[Standby] = []
+        self.decisive_share = chance.choice([0, 0.05, 0.2])
+        """Of the calls that stop the primary or let it go on, and of their answers: so many hang."""
+        self.open_count = 0
+        """Of the promotions that were asked for, and are not known to have failed."""
+        self.praised: list[Standby] = []
+        """Those that have answered "Promoted"."""
+        self.is_quiet = False
+        self._part = Following(cast(Any, self.primary), self.scheduler.monotonic)
+        self._writes_count = 0
+        self._prospects: dict[Task, Callable[[], bool]] = {}
+        self._raisers: dict[int, Task] = {}
+        """By the mark of an alarm."""
+        self.is_decided = False
+        """Whether a decisive call has just been answered."""
+        self._haste = chance.choice([0.02, 0.05, 0.15])
+        troubles = [self._elect, self._regain, self._lose_quorum, self._restart, self._force]
+        self._troubles = chance.sample(troubles, chance.randint(1, 3))
+
+    def install(self, patch: pytest.MonkeyPatch) -> None:
+        """Let the product's threads and clocks be those of the scheduler."""
+        scheduler = self.scheduler
+        lock = partial(Semaphore, scheduler)
+        threads = SimpleNamespace(Semaphore=lock, Lock=lock, Event=partial(Event, scheduler))
+        queues = SimpleNamespace(SimpleQueue=partial(Mailbox, scheduler), Empty=queue.Empty)
+
+        def start(thread: Any) -> None:
+            task = thread._host.start_thread(thread.name, thread.run)
+            thread.is_alive = lambda: not task.is_done
+            self._prospects[task] = partial(
+                thread._host.cluster.may_succeed, task, thread._host.term
+            )
+
+        def read(
+            member: Member, _: object, __: object, progress: Progress, *_a: Any, **_k: Any
+        ) -> Reader:
+            return Reader(self, member, progress)
+
+        def raise_again(_: str) -> None:
+            raise  # noqa: PLE0704 - called where an exception is handled
+
+        for module in (calls, lookout, switch):
+            patch.setattr(module, "time", scheduler)
+        for module in (lookout, proposals, status):
+            patch.setattr(module, "threading", threads)
+        for kind in (lookout.Lookout, switch.Switch):
+            patch.setattr(kind, "start", start)
+        patch.setattr(lookout._LOG, "exception", raise_again)
+        patch.setattr(proposals, "queue", queues)
+        patch.setattr(follower, "Follower", read)
+        patch.setattr(lookout, "Source", lambda _: LinkedSource(self))
+        patch.setattr(lookout, "has_changed", lambda *_, **__: False)
+        patch.setattr(Following, "_ask_room", lambda *_, **__: Room())
+
+    def run(self) -> None:
+        scheduler = self.scheduler
+        ids = self.chance.choice([[2], [2], [2], [2, 3], [2, 2]])
+        try:
+            self.standbys = [Standby(scheduler, one, self.check) for one in ids]
+            scheduler.hold_share = self.chance.choice([0, 0.001, 0.004])
+            scheduler.after_turn = self._interfere
+            scheduler.later(self.chance.uniform(0, 4), self._pass_time)
+            scheduler.run(TROUBLE_S, lambda: any(one.has_taken_over for one in self.standbys))
+            self._settle()
+        finally:
+            scheduler.close()
+
+    def ask_primary(self, path: bytes, request: Message, response: type[R]) -> R:
+        if self.is_etcd and path.startswith(SERVICE):
+            raise RequestError(Code.UNIMPLEMENTED, "unknown service")
+        return self.primary.ask(path, request, response)
+
+    def note_alarm(self, request: m.AlarmRequest) -> None:
+        """It is sent. That an end does no harm in this order is not enough: it may arrive at any time."""
+        task = cast(Task, self.scheduler.task)
+        if request.action == m.AlarmAction.ACTIVATE:
+            self._raisers[request.memberID] = task
+        elif request.action == m.AlarmAction.DEACTIVATE and not task.is_killed:
+            raiser = self._raisers[request.memberID]
+            assert raiser is task or not self._prospects[raiser](), "both may take writes"
+
+    @property
+    def is_stopped(self) -> bool:
+        machine = self.primary.machine
+        return machine.standby.phase != Phase.PRIMARY or machine.alarms.is_corrupt
+
+    def check(self) -> None:
+        """A standby that took over as planned, or says so, has all that the primary will ever have."""
+        heirs = [one for one in self.standbys if one.promotion or one in self.praised]
+        assert len(heirs) <= 1, "two have taken over"
+        for heir in heirs:
+            ours, theirs = heir.truth.machine, self.primary.machine
+            assert self.open_count, "each promotion was said to have failed"
+            assert heir.has_taken_over
+            assert self.is_stopped, "both take writes"
+            assert ours.standby.promoted_at == theirs.kv.revision, "changes are missing"
+            assert ours.lessor.leases.keys() == theirs.lessor.leases.keys()
+
+    def write(self) -> None:
+        self.check()
+        self._writes_count += 1
+        with suppress(KvClientError):
+            if self._writes_count % 8:
+                self.primary.ask(b"/etcdserverpb.KV/Put", m.PutRequest(b"k"), m.PutResponse)
+            elif self.primary.machine.lessor.leases:
+                request = m.LeaseRevokeRequest(*self.primary.machine.lessor.leases)
+                self.primary.ask(
+                    b"/etcdserverpb.Lease/LeaseRevoke", request, m.LeaseRevokeResponse
+                )
+            else:
+                grant = m.LeaseGrantRequest(600, self._writes_count)
+                self.primary.ask(b"/etcdserverpb.Lease/LeaseGrant", grant, m.LeaseGrantResponse)
+
+    def _pass_time(self) -> None:
+        self._part.tick()
+        if not self.is_quiet:
+            self.write()
+            self._choose([self._promote] * 3 + [self._rehearse])
+        self.scheduler.later(self.chance.uniform(0.2, 1.5), self._pass_time)
+
+    def _interfere(self, task: Task) -> None:
+        """Most of what can go wrong does so while the primary is stopped."""
+        scheduler, chance = self.scheduler, self.chance
+        task.hold_share = 0
+        if self.is_quiet or task.name == "follow":
+            return
+        if not self.is_stopped:
+            is_due = task.name == "raftkv-lookout" and chance.random() < self._haste / 2
+        else:
+            is_due = chance.random() < self._haste * (8 if self.is_decided else 1)
+        self.is_decided = False
+        if self.is_stopped and task.name == "raftkv-lookout":
+            task.hold_share = self._haste
+        if not is_due:
+            return
+        if not self.is_stopped or chance.random() < 0.3:
+            task.hold_share = 1
+        if self.is_stopped and chance.random() < 0.7:
+            scheduler.later(0, chance.choice([scheduler.release, scheduler.hurry]))
+        else:
+            scheduler.later(0, partial(self._choose, [self._disturb]))
+
+    def _disturb(self, standby: Standby) -> None:
+        """An operator may promote at once: before or after the members' next tick."""
+        self.chance.choice(self._troubles)(standby)
+        if self.chance.random() < 0.7:
+            for member in standby.members:
+                member.part.tick()
+        if self.chance.random() < 0.6:
+            self._promote(standby)
+
+    def _choose(self, deeds: Sequence[Callable[[Standby], None]]) -> None:
+        self.chance.choice(deeds)(self.chance.choice(self.standbys))
+
+    def _elect(self, standby: Standby) -> None:
+        standby.elect(self.chance.choice(standby.members))
+
+    def _regain(self, standby: Standby) -> None:
+        standby.elect(standby.leader or standby.members[0])
+
+    def _lose_quorum(self, standby: Standby) -> None:
+        standby.lose_quorum()
+
+    def _restart(self, standby: Standby) -> None:
+        standby.restart(standby.leader or self.chance.choice(standby.members))
+
+    def _force(self, standby: Standby) -> None:
+        if standby.leader is not None and (self.is_stopped or self.chance.random() < 0.1):
+            command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
+            standby.leader.propose(encode_standby(command), OwnWaiter())
+
+    def _rehearse(self, standby: Standby) -> None:
+        if standby.leader is not None:
+            standby.leader.part.switch_over(lambda _: None, is_rehearsal=True)
+
+    def _promote(self, standby: Standby) -> None:
+        if leaders := [member for member in standby.members if member.believes_to_lead]:
+            self.open_count += 1
+            hear = partial(self._hear, standby)
+            self.chance.choice(leaders).part.switch_over(hear, is_rehearsal=False)
+
+    def _hear(self, standby: Standby, result: ApiError | float) -> None:
+        if isinstance(result, float):
+            self.praised.append(standby)
+            assert standby.promotion or not self.is_etcd, "the end of the alarm may be on its way"
+        elif "took over already" in result.message:
+            assert standby.has_taken_over, result.message
+        elif result.code != Code.UNAVAILABLE:
+            self.open_count -= 1
+            if "alarm disarm" in result.message and not self.open_count:
+                self._disarm()
+        elif "the primary has stopped" in result.message:
+            assert self.primary.machine.standby.phase == Phase.RETIRED, result.message
+        self.check()
+        while self.chance.random() < 0.5:
+            self.scheduler.release()
+
+    def _disarm(self) -> None:
+        for member_id, kind in list(self.primary.machine.alarms.active):
+            self.primary.set_alarm(m.AlarmAction.DEACTIVATE, member_id, m.AlarmType(kind))
+
+    def _settle(self) -> None:
+        """Nothing hangs any more: one cluster takes writes, and a promotion works."""
+        scheduler = self.scheduler
+        self.is_quiet, self.decisive_share, scheduler.hold_share = True, 0, 0
+        for _ in range(5):
+            while scheduler.release():
+                scheduler.run(self.chance.choice([0, 0.01]))
+            scheduler.run(1)
+        if not self._count_primaries():
+            scheduler.run(max(HOLDS_S) + HAND_OVER_S, lambda: self._count_primaries() > 0)
+        assert self._count_primaries(), "no cluster takes writes"
+        self.check()
+        for _ in range(5):
+            if not any(one.has_taken_over for one in self.standbys):
+                self._promote(self.standbys[0])
+                scheduler.run(max(HOLDS_S), lambda: bool(self.praised))
+        assert any(one.has_taken_over for one in self.standbys), "no promotion works"
+
+    def _count_primaries(self) -> int:
+        return (not self.is_stopped) + sum(one.has_taken_over for one in self.standbys)
+
+
+def run_race(seed: int) -> Race:
+    race = Race(seed)
+    with pytest.MonkeyPatch.context() as patch:
+        race.install(patch)
+        race.run()
+    return race

@@ -1,0 +1,95 @@
+"""Promotions in random orders of their threads: see ``promotions.races``. Planted bugs must be found."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from itertools import count
+
+import pytest
+
+from raftkv.replica.state.standby import Phase
+from raftkv.server.following import lookout, switch
+from raftkv.server.following.lookout import Lookout
+from raftkv.server.following.part import Following
+from raftkv.server.following.proposals import NotAppliedError, Proposals
+from raftkv.server.following.raftkvd_stop import UnconfirmedError
+from raftkv.server.following.switch import Switch
+from tests.simulation.promotions.races import run_race
+
+SEEDS = 6000 if os.environ.get("RAFTKV_LONG") else 300
+MUTANT_SEEDS = 3000
+
+
+def test_a_planned_promotion_loses_nothing_in_any_order():
+    races = map(run_race, range(SEEDS))
+    assert sum(bool(race.praised) for race in races) > SEEDS / 2
+
+
+def let_a_stopped_lookout_end_stops(patch):
+    def may_end(made):
+        is_following = made._host.machine.standby.phase == Phase.FOLLOWING
+        return is_following and not made._progress.is_switching
+
+    patch.setattr(Lookout, "_may_end_stops", may_end)
+
+
+def ask_for_a_switch_after_confirming(patch):
+    """Its promotion may be in the log by then, behind the entry that confirms."""
+    look = Lookout._look_at_stops
+
+    def look_once(made, *given, **named):
+        asked = count()
+        made._may_end_stops = lambda: not next(asked) or Lookout._may_end_stops(made)
+        look(made, *given, **named)
+        del made._may_end_stops
+
+    patch.setattr(Lookout, "_look_at_stops", look_once)
+
+
+def end_stops_without_a_quorum(patch):
+    patch.setattr(lookout, "confirm_leadership", lambda _: None)
+
+
+def switch_with_the_threads_of_a_former_term(patch):
+    switch_over = Following.switch_over
+
+    def in_any_term(part, *given, **named):
+        term, part._term = part._term, part._host.term
+        switch_over(part, *given, **named)
+        part._term = term
+
+    patch.setattr(Following, "switch_over", in_any_term)
+
+
+def promote_in_any_term(patch):
+    patch.setattr(switch, "Proposals", lambda host, **_: Proposals(host))
+
+
+def take_force_for_success(after, patch):
+    """After an error of this kind."""
+    judge = Switch._judge
+
+    def praise(made, problem):
+        is_praised = isinstance(problem, after) and made._has_taken_over()
+        return 0.0 if is_praised else judge(made, problem)
+
+    patch.setattr(Switch, "_judge", praise)
+
+
+@pytest.mark.parametrize(
+    "plant",
+    [
+        let_a_stopped_lookout_end_stops,
+        ask_for_a_switch_after_confirming,
+        end_stops_without_a_quorum,
+        switch_with_the_threads_of_a_former_term,
+        promote_in_any_term,
+        pytest.param(partial(take_force_for_success, NotAppliedError), id="take_early_force"),
+        pytest.param(partial(take_force_for_success, UnconfirmedError), id="take_late_force"),
+    ],
+)
+def test_planted_bugs_are_found(plant, monkeypatch):
+    plant(monkeypatch)
+    with pytest.raises(AssertionError, match=r"take writes|on its way|taken over"):
+        list(map(run_race, range(MUTANT_SEEDS)))
