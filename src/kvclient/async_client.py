@@ -2,7 +2,8 @@
 
 The rules are the blocking client's: reads are repeated at the next endpoint, writes only while it
 is certain that nothing was sent; a watch shows every revision once and whole; a lock carries a
-fencing token. All calls of one client share one connection to each endpoint.
+fencing token. All calls of one client share one connection to each endpoint. Only a lease's renewal
+does not wait there behind other calls: it takes a second one.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from kvclient.connections.resumption import LoginEndedError, Resumption
 from kvclient.coordination.own_threads import in_own_thread
 from kvclient.coordination.shared_tasks import SharedTask
 from kvclient.errors import KvClientError, RequestError, Unavailable
-from kvclient.methods.answers import Metadata, age_metadata, describe_refusal
+from kvclient.methods.answers import ENDED_BY_ANSWER, Metadata, age_metadata, describe_refusal
 from kvclient.methods.auth import AsyncAuthCalls
 from kvclient.methods.calls import R, T, ask_awaited
 from kvclient.methods.keys import AsyncKeyCalls
@@ -48,6 +49,8 @@ if TYPE_CHECKING:
     from kvclient.following import AsyncChanges
 
 S = TypeVar("S", bound="AsyncClient")
+_Lane = tuple[str, bool]
+"""An endpoint, and whether the connection to it is the second one."""
 
 
 class AsyncClient(
@@ -73,10 +76,10 @@ class AsyncClient(
         self.timeout_s = check_limit(timeout_s)
         self._tls = choose_tls(tls)
         self._context = CurrentContext(self._tls)
-        self._connections: dict[str, AsyncConnection] = {}
+        self._connections: dict[_Lane, AsyncConnection] = {}
         self._former: list[AsyncConnection] = []
         """Those that take no new calls, for as long as they have some."""
-        self._dialling: dict[str, SharedTask[None]] = {}
+        self._dialling: dict[_Lane, SharedTask[None]] = {}
         self._username = username
         self._password = password
         self._metadata = login.metadata_before_login(username, token)
@@ -429,7 +432,9 @@ class AsyncClient(
                 continue
             try:
                 began_s = loop.time()
-                connection = await self._connect(step.endpoint, step.share_s)
+                connection = await self._connect(
+                    step.endpoint, step.share_s, is_renewal=path == ENDED_BY_ANSWER
+                )
                 step = step.connected(loop.time() - began_s)
                 answer = await connection.unary(
                     path,
@@ -454,34 +459,37 @@ class AsyncClient(
         if self.closed_count != closed_count:
             raise Unavailable("closed")
 
-    async def _connect(self, endpoint: str, timeout_s: float) -> AsyncConnection:
+    async def _connect(
+        self, endpoint: str, timeout_s: float, *, is_renewal: bool = False
+    ) -> AsyncConnection:
         self._enter_loop()
+        shared = self._connections.get((endpoint, False))
+        lane = endpoint, is_renewal and shared is not None and shared.is_busy
         loop = asyncio.get_running_loop()
         until_s = loop.time() + timeout_s
         while True:  # others who waited for a connection may have filled it
-            connection = self._connections.get(endpoint)
+            connection = self._connections.get(lane)
             if connection is not None and connection.is_usable:
                 return connection
-            dialling = self._dialling.setdefault(endpoint, SharedTask())
+            dialling = self._dialling.setdefault(lane, SharedTask())
             try:
-                await dialling.result(
-                    partial(self._dial, endpoint, timeout_s), until_s - loop.time()
-                )
+                await dialling.result(partial(self._dial, lane, timeout_s), until_s - loop.time())
             except asyncio.TimeoutError:
                 text = f"cannot connect: {describe_refusal(TimeoutError())}"
                 raise Unavailable(text, endpoint) from None
 
-    async def _dial(self, endpoint: str, timeout_s: float) -> None:
-        connection = self._connections.get(endpoint)
+    async def _dial(self, lane: _Lane, timeout_s: float) -> None:
+        endpoint, _ = lane
+        connection = self._connections.get(lane)
         if connection is not None:
-            self._set_aside(endpoint, connection)
+            self._set_aside(lane, connection)
         context = self._context() if parse_endpoint(endpoint).is_tls else None
-        self._connections[endpoint] = await AsyncConnection.dial(
+        self._connections[lane] = await AsyncConnection.dial(
             endpoint, context, timeout_s, self._tls.server_name
         )
 
-    def _set_aside(self, endpoint: str, connection: AsyncConnection) -> None:
+    def _set_aside(self, lane: _Lane, connection: AsyncConnection) -> None:
         """Let a connection end together with the calls that it has."""
-        del self._connections[endpoint]
+        del self._connections[lane]
         connection.leave()
         self._former = [one for one in (*self._former, connection) if one.has_streams]

@@ -143,3 +143,25 @@ def test_a_new_login_begins_where_the_token_was_refused(kind: str) -> None:
             asyncio.run(keep())
     assert has_token
     assert login.PATH not in unanswered
+
+
+def test_a_renewal_does_not_wait_behind_other_calls() -> None:
+    """A program holds a lock, and writes more at once than its member takes in a TTL."""
+    renewer = Renewer(0)
+
+    def hold_writes(line: Line, stream_id: int) -> None:
+        if line.paths[stream_id].endswith(b"/LeaseGrant"):
+            line.tell(stream_id, m.LeaseGrantResponse(ID=1, TTL=3))
+        elif line.paths[stream_id].endswith(b"/LeaseKeepAlive"):
+            renewer(line, stream_id)
+
+    async def write(url: str) -> None:
+        async with AsyncClient(url, timeout_s=600) as client:
+            lease = await AsyncKeptLease.start(client, 3)
+            writes = [asyncio.ensure_future(client.put("k", "v")) for _ in range(8)]
+            await lease.lost.wait()
+        await asyncio.gather(*writes, return_exceptions=True)
+
+    with StrictServer(hold_writes, streams_max=4) as server:
+        asyncio.run(write(server.url))
+    assert renewer.was_asked.is_set()
