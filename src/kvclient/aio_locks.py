@@ -266,7 +266,7 @@ class _Candidate:
         give_up_s = math.inf
         while self._client.closed_count == closed_count:
             try:
-                question = find_predecessor(self._prefix, self._revision)
+                question = find_predecessor(self._prefix, self.key, self._revision)
                 before = await ask_awaited(self._client, question)
                 if before is None:
                     return

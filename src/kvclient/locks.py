@@ -194,7 +194,7 @@ class _Candidate:
 
     def _is_first(self, calls: LimitedCalls, revision: int, deadline: float | None) -> bool:
         """Whether this candidate is the first; else wait a while for its predecessor to leave."""
-        before = ask(calls, find_predecessor(self._prefix, revision))
+        before = ask(calls, find_predecessor(self._prefix, self.key, revision))
         if before is None:
             return True
         left = WATCH_S if deadline is None else min(WATCH_S, deadline - time.monotonic())

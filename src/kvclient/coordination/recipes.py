@@ -83,8 +83,8 @@ def ask_who_is_before(prefix: bytes, revision: int) -> m.RangeRequest:
     )
 
 
-def find_predecessor(prefix: bytes, revision: int) -> Question[Predecessor | None]:
-    """For the candidate whose key was made at ``revision``; None when it is the first.
+def find_predecessor(prefix: bytes, key: bytes, revision: int) -> Question[Predecessor | None]:
+    """For the candidate whose ``key`` was made at ``revision``; None when it is the first.
 
     Raises:
         LockLostError: there is no such key any more, so others do not wait for this candidate.
@@ -93,7 +93,8 @@ def find_predecessor(prefix: bytes, revision: int) -> Question[Predecessor | Non
     request.limit = 2  # itself, too
 
     def read(answer: m.RangeResponse) -> Predecessor | None:
-        if not answer.kvs or answer.kvs[0].create_revision != revision:
+        # After a restore the revision may be that of another candidate's key.
+        if not answer.kvs or (answer.kvs[0].key, answer.kvs[0].create_revision) != (key, revision):
             raise LockLostError("its key was deleted while it waited")
         if len(answer.kvs) == 1:
             return None

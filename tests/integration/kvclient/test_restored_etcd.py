@@ -1,4 +1,4 @@
-"""Clients with a password, whose cluster comes back with a shorter log, as after a restore."""
+"""Clients whose cluster comes back with a shorter log, as after a restore."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from kvclient import AsyncClient, Client, Unavailable
+from kvclient import AsyncClient, Client, LockLostError, Unavailable
+from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.engines import engine
-from tests.kit.servers import Cluster
+from tests.kit.servers import PATIENT_S, Cluster
+from tests.kit.waiting import wait_for
 
 ROOT = {"username": "root", "password": "secret"}
 TRIES = 4
@@ -71,3 +73,35 @@ def test_calls_and_watches_go_on(engine: str, tmp_path: Path) -> None:
             for _ in range(100):
                 client.put("b", "1")
         asyncio.run(tell(cluster))
+
+
+@pytest.mark.parametrize("kind", CLIENTS)
+def test_a_waiter_does_not_take_another_key_for_its_own(kind: str, tmp_path: Path) -> None:
+    """The restored cluster gives the revision of the waiter's key to another candidate."""
+
+    def come_back(cluster: Cluster, client: Client) -> None:
+        """From before the waiter came, with a further candidate, to whom the holder hands over."""
+        cluster.kill()
+        shutil.rmtree(tmp_path / "m0")
+        (tmp_path / "later").rename(tmp_path / "m0")
+        cluster.start_members()
+        client.delete("room/holder")
+
+    async def tell(cluster: Cluster, client: Client) -> None:
+        async with CLIENTS[kind](cluster.endpoints, timeout_s=PATIENT_S) as waiter:
+            wait = asyncio.ensure_future(waiter.lock("room", 600).acquire())
+            await asyncio.to_thread(
+                wait_for, lambda: len(client.get_prefix("room/")) == 2, PATIENT_S, "it waits"
+            )
+            come_back(cluster, client)
+            with pytest.raises(LockLostError):
+                await wait
+
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        client.put("room/holder", "")
+        client.put("room/other", "")
+        cluster.members[0].stop()
+        (tmp_path / "m0").rename(tmp_path / "later")
+        cluster.start_members()
+        client.put("room/holder", "")
+        asyncio.run(tell(cluster, client))

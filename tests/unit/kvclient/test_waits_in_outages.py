@@ -24,18 +24,20 @@ class Members:
 
     def __init__(self, outage: Unavailable) -> None:
         self._failures = [outage] * 2
+        self._key = b""
 
     def answer(self, request: Any, response: Any) -> Any:
         header = m.ResponseHeader(revision=7)
         if isinstance(request, m.LeaseGrantRequest):
             return m.LeaseGrantResponse(header, request.ID, request.TTL)
         if isinstance(request, m.TxnRequest):
+            self._key = request.compare[0].key
             return m.TxnResponse(header, succeeded=True)
         if not isinstance(request, m.RangeRequest):
             return response()
         if self._failures:
             raise self._failures.pop()
-        return m.RangeResponse(header, [m.KeyValue(b"name/1", 7)])
+        return m.RangeResponse(header, [m.KeyValue(self._key, 7)])
 
 
 @pytest.mark.parametrize("outage", OUTAGES)
