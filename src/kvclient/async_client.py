@@ -350,10 +350,7 @@ class AsyncClient(
         *,
         only: str | None = None,
     ) -> T:
-        """Make a call with the token; once more with a new one if it was refused for the old one.
-
-        ``only``: the endpoint that the call names, which is not preferred for that.
-        """
+        """Make a call with the token; once more with a new one if it was refused for the old one."""
         metadata = await self._authenticate(deadline_s)
         try:
             return await call(metadata)
@@ -363,8 +360,8 @@ class AsyncClient(
         except RequestError as error:
             if not self._needs_login(error, metadata):
                 raise
-            first = error.endpoint if only is None else self._preference.endpoint
-        with self._preference.try_first(first):
+            refuser = error.endpoint
+        with self._preference.try_first(refuser, only=only):
             return await call(await self._authenticate(deadline_s))
 
     async def _authenticate(self, deadline_s: float) -> Metadata:

@@ -76,12 +76,13 @@ class Preference:
         self.is_proven = True
 
     @contextlib.contextmanager
-    def try_first(self, endpoint: str) -> Iterator[None]:
+    def try_first(self, endpoint: str, *, only: str | None) -> Iterator[None]:
         """``endpoint`` has refused a token: begin there, and not again with a silent one before it.
 
         If it refuses the login or the call as well, as a standby does, the former one is first again.
+        A call that names its endpoint (``only``) changes nothing.
         """
-        if endpoint == self.endpoint or endpoint not in self.endpoints:
+        if only is not None or endpoint == self.endpoint or endpoint not in self.endpoints:
             yield
             return
         former = self.first

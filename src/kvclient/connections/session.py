@@ -206,10 +206,7 @@ class Session(Calls):
     def _authenticated(
         self, call: Callable[[Metadata], T], deadline_s: float, *, only: str | None = None
     ) -> T:
-        """Make a call with the token; once more with a new one if it was refused for the old one.
-
-        ``only``: the endpoint that the call names, which is not preferred for that.
-        """
+        """Make a call with the token; once more with a new one if it was refused for the old one."""
         metadata = self._authenticate(deadline_s)
         try:
             return call(metadata)
@@ -219,8 +216,8 @@ class Session(Calls):
         except RequestError as error:
             if not self.needs_login(error, metadata):
                 raise
-            first = error.endpoint if only is None else self._preference.endpoint
-        with self._preference.try_first(first):
+            refuser = error.endpoint
+        with self._preference.try_first(refuser, only=only):
             return call(self._authenticate(deadline_s))
 
     def _authenticate(self, deadline_s: float) -> Metadata:
