@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import os
 from collections.abc import AsyncGenerator, Coroutine, Sequence
 from functools import partial
@@ -24,6 +23,7 @@ from kvclient.coordination.kept_lease import ABANDON_S
 from kvclient.coordination.recipes import (
     Leader,
     LockLostError,
+    Patience,
     Succession,
     enter_queue,
     find_leader,
@@ -242,7 +242,7 @@ class _Candidate:
         Raises:
             LockLostError: the lease ended meanwhile.
         """
-        turn = asyncio.ensure_future(self._become_first(lease.ttl_s))
+        turn = asyncio.ensure_future(self._become_first(Patience(lease.ttl_s)))
         ends = [asyncio.ensure_future(event.wait()) for event in (lease.lost, given_up)]
         try:
             await asyncio.wait({turn, *ends}, return_when=asyncio.FIRST_COMPLETED)
@@ -256,28 +256,23 @@ class _Candidate:
                 task.cancel()
             await asyncio.gather(turn, *ends, return_exceptions=True)
 
-    async def _become_first(self, ttl_s: int) -> None:
-        """Goes on although nobody answers: its place is there as long as its lease.
-
-        But only for ``ttl_s``: if the renewals alone get through, it would hold up all others for ever.
-        """
-        loop = asyncio.get_running_loop()
+    async def _become_first(self, patience: Patience) -> None:
+        """Goes on although nobody answers: its place is there as long as its lease."""
         closed_count = self._client.closed_count
-        give_up_s = math.inf
         while self._client.closed_count == closed_count:
             try:
                 question = find_predecessor(self._prefix, self.key, self._revision)
                 before = await ask_awaited(self._client, question)
                 if before is None:
                     return
-                give_up_s = math.inf
+                patience.answered()
                 with contextlib.suppress(asyncio.TimeoutError):
                     await within(
                         WATCH_S, self._wait_for_deletion(before.key, before.next_revision)
                     )
             except Unavailable:
-                give_up_s = min(give_up_s, loop.time() + ttl_s)
-                if self._client.closed_count != closed_count or loop.time() >= give_up_s:
+                may_go_on = patience.outlasts_failure(asyncio.get_running_loop().time())
+                if not may_go_on or self._client.closed_count != closed_count:
                     raise
                 await asyncio.sleep(ROUND_PAUSE_S)
         raise Unavailable("closed")

@@ -11,7 +11,6 @@ else has got it. What it protects is written with ``guarded_txn``, or elsewhere 
 from __future__ import annotations
 
 import contextlib
-import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -27,6 +26,7 @@ from kvclient.coordination.kept_lease import KeptLease
 from kvclient.coordination.recipes import (
     Leader,
     LockLostError,
+    Patience,
     Succession,
     ask_who_is_before,
     enter_queue,
@@ -157,7 +157,7 @@ class _Candidate:
             lease.lost.set()
             raise
         is_first = is_over = False
-        give_up_s = math.inf
+        patience = Patience(lease.ttl_s)
         while True:
             self._check_place(left_count)
             if lease.is_lost:
@@ -166,10 +166,10 @@ class _Candidate:
                 return revision if is_first else 0
             try:
                 is_first = self._is_first(calls, revision, deadline)
-                give_up_s = math.inf
-            except Unavailable:
-                give_up_s = min(give_up_s, time.monotonic() + lease.ttl_s)
-                if not _may_outlast(lease, deadline, give_up_s):
+                patience.answered()
+            except Unavailable:  # also a permanent one: a learner may be all that is up
+                may_go_on = patience.outlasts_failure(time.monotonic()) and not lease.is_lost
+                if not may_go_on or _is_due(deadline):
                     raise
                 time.sleep(ROUND_PAUSE_S)
             is_over = deadline is not None and time.monotonic() >= deadline
@@ -275,25 +275,12 @@ class _Candidate:
 
 def _is_late(error: BaseException, deadline: float | None) -> bool:
     """Whether nobody answered until the time was over: then the place was not to be had in time."""
-    return (
-        isinstance(error, Unavailable)
-        and deadline is not None
-        and not error.is_permanent
-        and deadline - time.monotonic() <= ROUND_PAUSE_S
-    )
+    return isinstance(error, Unavailable) and not error.is_permanent and _is_due(deadline)
 
 
-def _may_outlast(lease: KeptLease, deadline: float | None, give_up_s: float) -> bool:
-    """Whether a wait goes on although nobody answers: its place is there as long as its lease.
-
-    A permanent error may be that of one endpoint, such as a learner, while the others are down.
-
-    At ``give_up_s`` the looks have failed for the lease's whole time. If it lives all the same, say over
-    a connection from before a certificate expired, this candidate would hold up all others for ever.
-    """
-    now_s = time.monotonic()
-    is_over = deadline is not None and deadline - now_s <= ROUND_PAUSE_S
-    return not (lease.is_lost or is_over or now_s >= give_up_s)
+def _is_due(deadline: float | None) -> bool:
+    """Whether too little time is left for another round of the endpoints."""
+    return deadline is not None and deadline - time.monotonic() <= ROUND_PAUSE_S
 
 
 def wait_for_deletion(client: Client, key: bytes, start_revision: int, timeout_s: float) -> None:

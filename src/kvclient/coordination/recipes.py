@@ -5,6 +5,7 @@ A candidate's key is ``name/lease id``, and the one that was created first holds
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from etcdwire import messages as m
@@ -101,6 +102,27 @@ def find_predecessor(prefix: bytes, key: bytes, revision: int) -> Question[Prede
         return Predecessor(answer.kvs[1].key, _revision(answer.header) + 1)
 
     return Question(_RANGE, request, m.RangeResponse, read)
+
+
+class Patience:
+    """Of a candidate whose looks at the queue fail: it waits on, for as long as its lease's whole time.
+
+    If the lease lives all the same, say over a connection from before a certificate expired, the
+    candidate would hold up all others for ever.
+    """
+
+    def __init__(self, ttl_s: int) -> None:
+        self._ttl_s = ttl_s
+        self._until_s = math.inf
+
+    def answered(self) -> None:
+        """A look has succeeded."""
+        self._until_s = math.inf
+
+    def outlasts_failure(self, now_s: float) -> bool:
+        """A look has failed: whether to go on."""
+        self._until_s = min(self._until_s, now_s + self._ttl_s)
+        return now_s < self._until_s
 
 
 def find_leader(prefix: bytes) -> Question[tuple[Leader | None, int]]:
