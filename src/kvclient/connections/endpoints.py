@@ -233,6 +233,16 @@ def connect(place: Place, timeout_s: float | None) -> socket.socket:
     return raw
 
 
+def probe_when_silent(raw: socket.socket, every_s: int, probes_max: int | None = None) -> None:
+    """Have the kernel ask a silent other end whether it is there, up to ``probes_max`` times."""
+    raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    if hasattr(socket, "TCP_KEEPIDLE"):  # not on macOS
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, every_s)
+        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, every_s)
+        if probes_max is not None:
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes_max)
+
+
 def __getattr__(name: str) -> Any:
     """``HttpConnection`` and ``ask_health``, which were here: most programs never load HTTP/1.1."""
     if name not in ("HttpConnection", "ask_health"):

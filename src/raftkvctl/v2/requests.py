@@ -11,6 +11,7 @@ from typing import Any, Final, NoReturn
 from urllib.parse import quote, urlencode
 
 from kvclient import Unavailable
+from kvclient.connections.endpoints import probe_when_silent
 from kvclient.connections.http_pages import HttpConnection
 from kvclient.tls import is_permanent_tls_problem
 from raftkvctl.options import Options
@@ -135,13 +136,8 @@ def request_one(
 def _wait_while_alive(sock: socket.socket) -> None:
     """Replace the time limit with the kernel's probes."""
     sock.settimeout(None)
-    if sock.family == socket.AF_UNIX:
-        return
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    if hasattr(socket, "TCP_KEEPIDLE"):  # not on macOS
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_AFTER_S)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_AFTER_S)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, PROBES_MAX)
+    if sock.family != socket.AF_UNIX:
+        probe_when_silent(sock, PROBE_AFTER_S, PROBES_MAX)
 
 
 INDEX: Final = "X-Etcd-Index"

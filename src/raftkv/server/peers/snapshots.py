@@ -20,6 +20,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from etcdwire.data_classes import changeable
+from kvclient.connections.endpoints import probe_when_silent
 from raftkv.backend import limits, schema
 from raftkv.backend.environment import Environment
 from raftkv.backend.errors import StorageError
@@ -28,7 +29,6 @@ from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import INCOMING_PREFIX
 from raftkv.server.peers.links import PeerHost, hello
 from raftkv.server.process.pace import Pace
-from raftkv.server.sockets.listeners import probe_when_silent
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.values import ClusterId, Index, MemberId, Term
 
@@ -86,7 +86,7 @@ async def send_snapshot(
     )
     front = {"index": spool.index, "term": spool.term, "leader_term": leader_term}
     try:
-        with suppress(AttributeError, OSError):  # not Linux; or closed already
+        with suppress(AttributeError, OSError):  # closed already
             probe_when_silent(writer.get_extra_info("socket"), PROBE_EVERY_S, PROBES_MAX)
         named = {**front, "id": spool.snapshot_id, "size": spool.size_bytes}
         await _write(writer, hello("snapshot", host, to, {"snapshot": named}))

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
+from kvclient.connections.endpoints import probe_when_silent
 from raftkv.server.settings.config import Config, Url
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.accepting import Acceptor, Handshakes, serve_or_refuse
@@ -233,15 +234,6 @@ def bind(url: Url) -> list[socket.socket]:
         listener.setblocking(False)
         out.append(listener)
     return out
-
-
-def probe_when_silent(raw: socket.socket, every_s: int, probes_max: int | None = None) -> None:
-    """Have the kernel ask a silent other end whether it is there, up to ``probes_max`` times."""
-    raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, every_s)
-    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, every_s)
-    if probes_max is not None:
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes_max)
 
 
 def _bind_file(url: Url) -> socket.socket:
