@@ -65,6 +65,11 @@ class Preference:
         """The one that answered last."""
         return self.endpoints[self.first]
 
+    def in_order(self) -> list[str]:
+        """All endpoints, as they are asked."""
+        first = self.first
+        return [*self.endpoints[first:], *self.endpoints[:first]]
+
     def leave(self, endpoint: str) -> None:
         """Begin with the one after ``endpoint`` from now on."""
         self.first = (self.endpoints.index(endpoint) + 1) % len(self.endpoints)
@@ -147,8 +152,7 @@ class Attempts:
         self._is_again = False
 
     def _begin_round(self) -> None:
-        endpoints, first = self._preference.endpoints, self._preference.first
-        self._unasked = [*endpoints[first:], *endpoints[:first]]
+        self._unasked = self._preference.in_order()
         self._all_permanent = True
 
     def next(self, now_s: float) -> Ask | Pause:

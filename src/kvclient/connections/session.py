@@ -126,13 +126,19 @@ class Session(Calls):
             Unavailable: none can.
         """
         until_s = time.monotonic() + limit_s
-        for left_count in range(len(self.endpoints), 1, -1):
-            endpoint = self._preference.endpoint
+        untried, failed = self._preference.in_order(), ""
+        while True:
+            share_s = max((until_s - time.monotonic()) / len(untried), 0.001)
             try:
-                return self._dial(endpoint, (until_s - time.monotonic()) / left_count)
+                connection = self._dial(untried[0], share_s)
             except Unavailable:
-                self._preference.leave(endpoint)
-        return self.dial(max(until_s - time.monotonic(), 0.001))
+                failed = untried.pop(0)
+                if not untried:
+                    raise
+            else:
+                if failed:  # only now: the time may have been too short for any of them
+                    self._preference.leave(failed)
+                return connection
 
     def prefer_reachable(self) -> None:
         """Prefer the endpoint that first takes a connection, and keep that for the next call.

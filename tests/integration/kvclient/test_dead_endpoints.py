@@ -365,3 +365,11 @@ def test_a_grant_that_was_carried_out_unseen_is_ours(
         with pytest.raises(RequestError, match="lease already exists"):
             client.lease_grant(30, lease_id)
         client.lease_revoke(lease_id)
+
+
+def test_a_hurried_watch_does_not_make_a_dead_endpoint_the_preferred_one() -> None:
+    """The last moments of a wait for a lock are too short to reach even a sound member."""
+    with frozen() as slow, black_hole() as dead, Client([slow, dead]) as client:
+        with pytest.raises(Unavailable):
+            next(client.watch("k", timeout_s=0.01))
+        assert client.preferred_endpoint == slow
