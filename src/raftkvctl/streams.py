@@ -36,6 +36,10 @@ class _LossyFile(io.FileIO):
 def guard_streams() -> None:
     """Put the null device in the place of a closed stream, and let standard error never fail."""
     sys.stdout = sys.stdout or _open_null()
+    if isinstance(sys.stdout.buffer, io.FileIO):
+        # With PYTHONUNBUFFERED the rest of a short write is dropped: after Ctrl-Z, or on a full disk.
+        output = io.BufferedWriter(io.FileIO(sys.stdout.fileno(), "w", closefd=False))
+        sys.stdout = io.TextIOWrapper(output, "utf-8", line_buffering=True)
     errors = sys.stderr
     sys.stderr = _open_lossy(errors.fileno(), errors.encoding) if errors else _open_null()
 

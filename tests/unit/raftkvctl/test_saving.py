@@ -5,6 +5,9 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import resource
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,6 +15,7 @@ import pytest
 from etcdwire import messages as m
 from raftkvctl.__main__ import run
 from raftkvctl.offline.whole_files import making
+from tests.kit.servers import SOURCES
 from tests.kit.strict_server import Line, StrictServer
 
 
@@ -100,3 +104,29 @@ def test_commands_that_get_no_lock_share_no_file(tmp_path: Path, name: str) -> N
             raise KeyboardInterrupt
     assert (tmp_path / name).read_text() == "whole"
     assert not list(tmp_path.glob("*.part"))
+
+
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+@pytest.mark.parametrize(("room_bytes", "code"), [(4, 1), (5, 0)])
+def test_a_short_write_to_standard_output_is_no_success(
+    tmp_path: Path, unbuffered: str, room_bytes: int, code: int
+) -> None:
+    def answer(line: Line, stream_id: int) -> None:
+        if not line.paths[stream_id].endswith(b"/Snapshot"):
+            line.answer(stream_id)
+            return
+        resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (room_bytes, room_bytes))
+        line.tell(stream_id, m.SnapshotResponse(blob=b"whole"))
+
+    with StrictServer(answer) as server, (tmp_path / "saved").open("wb") as file:
+        words = ["--endpoints", server.url, "snapshot", "save", "-"]
+        env = {"PYTHONPATH": SOURCES, "PYTHONUNBUFFERED": unbuffered}
+        process = subprocess.Popen(
+            [sys.executable, "-Bm", "raftkvctl", *words],
+            env=env,
+            stdout=file,
+            stderr=subprocess.PIPE,
+        )
+        errors = process.communicate(timeout=30)[1]
+    assert (process.returncode, b"File too large" in errors) == (code, bool(code)), errors
+    assert (tmp_path / "saved").read_bytes() == b"whole"[:room_bytes]
