@@ -19,7 +19,7 @@ import lmdb
 
 from raftkv.backend import schema
 from raftkv.backend.directory import DATA, prepare, release
-from raftkv.backend.errors import CorruptionError, NoSpaceError, StorageError
+from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
 from raftkv.backend.schema import Table
 from raftkv.disk_answers import RESERVE_BYTES, has_room, says_full
 
@@ -31,6 +31,8 @@ NEARLY_FULL_BYTES: Final = RESERVE_BYTES + (4 << 20)
 _QUOTA: Final = os.strerror(errno.EDQUOT)
 _SHORT_WRITE: Final = os.strerror(errno.EIO)
 """LMDB's word for it."""
+_NO_LOCK_FILE: Final = "(no reader locks)"
+"""LMDB's list of readers then."""
 
 if TYPE_CHECKING:
     from lmdb import _Database  # a name of the stub only
@@ -286,12 +288,28 @@ class Environment:
         """Write a compact copy of what is committed; another process may be writing meanwhile.
 
         Raises:
+            OverwrittenError: that process has committed, and does not see our readers.
             StorageError: it cannot be written.
         """
+        before = self._env.info()["last_txnid"]
         try:
             self._env.copy(os.fspath(directory), compact=True)
         except (lmdb.Error, OSError) as error:
+            self._demand_pages_kept(before)
             raise StorageError(f"cannot copy backend to {directory}: {error}") from error
+        self._demand_pages_kept(before)
+
+    def _demand_pages_kept(self, transaction_id: int) -> None:
+        """After its next commit a writer keeps a state only for the readers in its own lock file.
+
+        On a read-only mount LMDB reads without one, silently. And a lock file that is not the writer's, as
+        in a container with its own ``/dev/shm``, does not count the writer's transactions.
+        """
+        if self._env.info()["last_txnid"] == transaction_id:
+            return
+        with self._env.begin() as txn:
+            if txn.id() <= transaction_id or _NO_LOCK_FILE in self._env.readers():
+                raise OverwrittenError(f"{self.directory} was written while it was read")
 
     def copy_into(self, descriptor: int) -> None:
         """As ``copy_to``, into an open file or pipe.

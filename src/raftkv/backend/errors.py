@@ -13,3 +13,7 @@ class NoSpaceError(StorageError):
 
 class CorruptionError(StorageError):
     """Bytes are not what was written; the daemon stops and keeps the files."""
+
+
+class OverwrittenError(StorageError):
+    """A writer that did not know of a reader may have used its pages again."""

@@ -11,6 +11,7 @@ from typing import Final
 from etcdwire.data_classes import frozen
 from raftkv.backend import schema
 from raftkv.backend.environment import Environment, read_position
+from raftkv.backend.errors import OverwrittenError
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.disk_answers import sync
 from raftkv.log.errors import Corruption
@@ -53,8 +54,8 @@ def copy_member(source: Place, target: Place) -> None:
     member knew. The member may run meanwhile.
 
     Raises:
-        UsageError: there is no member, the target exists, or the member's log is damaged or changes
-            faster than it can be copied.
+        UsageError: there is no member, the target exists, the member's log is damaged, or its files
+            change faster than they can be copied.
         OSError: another command is writing the target, or a file cannot be read or written.
     """
     if not (source.store / "data.mdb").exists():
@@ -77,29 +78,23 @@ def copy_member(source: Place, target: Place) -> None:
                 _make_durable(store, log)
                 return
         except _TrimmedError:
-            problem = f"the log was trimmed while it was copied, {ATTEMPTS} times"
+            problem = f"{source.log}: the log was trimmed while it was copied, {ATTEMPTS} times"
         except Corruption as error:  # also a copy that the member's writes have overtaken
-            problem = f"the log is damaged, or is written faster than it is copied ({error})"
-        except LogError as error:
+            problem = f"{source.log}: the log is damaged, or is written faster than it is copied ({error})"
+        except OverwrittenError as error:
+            problem = f"{error}, and the member cannot see a reader here (is the mount read-only?)"
+        except (BackendError, LogError) as error:
             raise UsageError(str(error)) from None
-    raise UsageError(f"{source.log}: {problem}: stop the member, or save a snapshot instead")
+    raise UsageError(f"{problem}: stop the member, or save a snapshot instead")
 
 
 def _copy(source: Place, store: Path, log: Path) -> Metadata:
     """Copy all files; whose store it is."""
     store.mkdir(mode=0o700)
-    try:
-        environment = Environment(source.store, readonly=True)
-        try:
-            with closing(environment.view()) as view:
-                owner = Metadata(
-                    *map(view.number, (schema.META_CLUSTER_ID, schema.META_MEMBER_ID))
-                )
-            environment.copy_to(store)
-        finally:
-            environment.close()
-    except BackendError as error:
-        raise UsageError(str(error)) from None
+    with closing(Environment(source.store, readonly=True)) as environment:
+        with closing(environment.view()) as view:
+            owner = Metadata(*map(view.number, (schema.META_CLUSTER_ID, schema.META_MEMBER_ID)))
+        environment.copy_to(store)
     for segment in list_segments(source.log):
         try:  # read at once: a slow target would give the member time to write behind the copy
             (log / segment.name).write_bytes(segment.read_bytes())
