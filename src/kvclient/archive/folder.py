@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import os
 import tempfile
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
-from typing import IO, Final
+from typing import Final
 
 from etcdwire.changes.rows import Row, change_of, revision_of
 from etcdwire.changes.segments import (
@@ -31,6 +30,7 @@ from etcdwire.changes.segments import (
 )
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.errors import ArchiveError
+from kvclient.archive.file_locks import take_lock
 from kvclient.archive.passes import Pass, Passes
 from kvclient.archive.times import format_time
 
@@ -55,7 +55,7 @@ def write_segment(folder: Path, name: str, data: bytes) -> None:
     partial = Path(path)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            _lock(file)
+            take_lock(descriptor)
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
@@ -76,20 +76,10 @@ def drop_partial(folder: Path) -> None:
     Another one may be writing now. It locks its file before it writes the first byte.
     """
     for partial in folder.glob(f".*{SUFFIX}*{_PARTIAL}"):
-        with contextlib.suppress(FileNotFoundError), partial.open("r+b") as file:
-            if os.fstat(file.fileno()).st_size and _lock(file):
+        with contextlib.suppress(FileNotFoundError, BlockingIOError), partial.open("r+b") as file:
+            if os.fstat(file.fileno()).st_size:
+                take_lock(file.fileno())
                 partial.unlink()
-
-
-def _lock(file: IO[bytes]) -> bool:
-    """Take the lock of a file, unless another process has it. Some file systems have no locks."""
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    except OSError:
-        return True
-    return True
 
 
 def list_spans(folder: Path) -> list[Span]:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from kvclient.archive.file_locks import take_lock
 from raftkv.log.segment import sync_directory
 
 _NOT_POSSIBLE: Final = (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
@@ -52,15 +52,11 @@ def _locked(path: Path) -> Iterator[None]:
         OSError: it cannot be locked.
     """
     with os.fdopen(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_NOFOLLOW, 0o600), "wb") as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if not os.path.samestat(path.stat(), os.fstat(file.fileno())):
-                raise FileNotFoundError  # noqa: TRY301 - as if no other had taken its place
-        except (BlockingIOError, FileNotFoundError):
-            raise BlockingIOError from None
-        except OSError:  # some file systems have no locks
+        if not take_lock(file.fileno()):
             path.unlink(missing_ok=True)
-            raise
+            raise OSError(errno.ENOLCK, os.strerror(errno.ENOLCK))
+        if not (path.exists() and os.path.samestat(path.stat(), os.fstat(file.fileno()))):
+            raise BlockingIOError
         try:
             yield
         finally:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
+from kvclient.archive.file_locks import take_lock
 from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkvctl.offline.whole_files import sync_names
@@ -124,13 +124,11 @@ def _locked(directory: Path) -> Iterator[None]:
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            take_lock(descriptor)
         except BlockingIOError:
             raise OSError(
                 f"another command is writing {directory}: wait, or choose another directory"
             ) from None
-        except OSError:
-            pass  # some file systems have no locks
         yield
     finally:
         os.close(descriptor)
