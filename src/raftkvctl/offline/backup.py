@@ -18,6 +18,7 @@ from raftkv.log.errors import Corruption
 from raftkv.log.errors import StorageError as LogError
 from raftkv.log.segment import list_segments, sync_directory
 from raftkv.log.wal import Metadata, read_log
+from raftkv.server.disks.names import DIVERGED, INCARNATION
 from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.offline.whole_members import demand_free, making_member
 from raftkvctl.options import UsageError
@@ -63,7 +64,7 @@ def copy_member(source: Place, target: Place) -> None:
     if not source.log.is_dir() or not list_segments(source.log):
         raise UsageError(f"{source.log}: there is no log: give the member's --wal-dir")
     demand_free(target.store.parent, target.log)
-    if (source.store.parent / "diverged").exists():  # it may be all that is left, so it is copied
+    if (source.store.parent / DIVERGED).exists():  # it may be all that is left, so it is copied
         print(
             f"Warning: the member in {source.data_dir} stopped because the majority had other data: "
             "back up another member if there is one",
@@ -101,9 +102,9 @@ def _copy(source: Place, store: Path, log: Path) -> Metadata:
         except FileNotFoundError:
             raise _TrimmedError from None
         (log / segment.name).chmod(0o600)
-    incarnation = source.store.parent / "incarnation"
+    incarnation = source.store.parent / INCARNATION
     if incarnation.exists():
-        shutil.copyfile(incarnation, store.parent / "incarnation")
+        shutil.copyfile(incarnation, store.parent / INCARNATION)
     return owner
 
 

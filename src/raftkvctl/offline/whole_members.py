@@ -10,7 +10,7 @@ from pathlib import Path
 
 from kvclient.archive.file_locks import take_lock
 from raftkv.log.segment import sync_directory
-from raftkv.server.disks.snapshots.leftovers import UNFINISHED
+from raftkv.server.disks.names import UNFINISHED
 from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.options import UsageError
 

@@ -41,8 +41,8 @@ from raftkv.replica.members.membership import bootstrap_entries, bootstrap_hard_
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby_row import decode_standby_row
 from raftkv.server.disks.clean_stop import take_clean_stop
+from raftkv.server.disks.names import DIVERGED, INCARNATION, UNFINISHED
 from raftkv.server.disks.read_ahead import read_ahead
-from raftkv.server.disks.snapshots.leftovers import UNFINISHED
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
@@ -53,9 +53,7 @@ from raftkv.store.v2.tree import TreeV2
 from raftkv.values import ClusterId, Index, Member, MemberId, Term
 from raftkv.watch.history_v2 import decode_row
 
-_INCARNATION: Final = "incarnation"
 _INCARNATION_DIGITS: Final = 20
-_DIVERGED: Final = "diverged"
 _FOUNDING_TERM: Final = bootstrap_hard_state(1).term
 """Of a restored store, and of its log, until the member is started."""
 
@@ -128,7 +126,7 @@ def has_member(config: Config) -> bool:
             f"--data-dir {config.data_dir}: there is a log in {wal} but no store: the directory "
             "is damaged or not mounted; nothing was changed",
         )
-    has_had_log = (member / _INCARNATION).exists() or _has_log(member / "wal")
+    has_had_log = (member / INCARNATION).exists() or _has_log(member / "wal")
     if has_store and not has_log and has_had_log:
         raise _explain_missing_log(config)
     return has_log and has_store
@@ -145,7 +143,7 @@ def move_restored_log(config: Config) -> None:
     """
     member, wal = paths(config)
     usual = member / "wal"
-    if (member / _INCARNATION).exists() or not (usual.is_dir() and (member / "store").is_dir()):
+    if (member / INCARNATION).exists() or not (usual.is_dir() and (member / "store").is_dir()):
         return
     segments = list_segments(usual)
     if len(segments) == 1:  # more are a copy of a member: they could not arrive at once
@@ -397,7 +395,7 @@ def _check_own_log(config: Config, view: View, contents: WalContents) -> None:
             f"--data-dir {config.data_dir}: the store belongs to member {member_id:x} and the log "
             f"to member {log.member_id:x}; nothing was changed",
         )
-    has_run = (paths(config)[0] / _INCARNATION).exists()
+    has_run = (paths(config)[0] / INCARNATION).exists()
     if view.number(schema.META_APPLIED_TERM) == _FOUNDING_TERM < log_term and not has_run:
         raise _explain_former_log(config)
     if cluster_id != log.cluster_id:
@@ -435,12 +433,12 @@ def _prepare_keys(store: Path, progress: StartProgress) -> KeyValueStore:
 def mark_diverged(config: Config, index: int) -> None:
     """Note, durably, that a majority has another state: this directory is not used again."""
     member, _ = paths(config)
-    (member / _DIVERGED).write_text(f"{index}\n")
+    (member / DIVERGED).write_text(f"{index}\n")
     sync_directory(member)
 
 
 def _refuse_diverged(member: Path) -> None:
-    path = member / _DIVERGED
+    path = member / DIVERGED
     if path.exists():
         raise StorageError(
             f"{path}: at index {path.read_text().strip()} the members' majority had another state "
@@ -511,7 +509,7 @@ def next_incarnation(member: Path, now_s: int = 0) -> int:
     Raises:
         StorageError: the file holds no number.
     """
-    path = member / _INCARNATION
+    path = member / INCARNATION
     text = path.read_text() if path.exists() else ""
     if text and not text.isdecimal():
         raise StorageError(f"{path} is damaged: it holds {text[:20]!r}, not the number of a start")

@@ -13,8 +13,6 @@ SPOOL_PREFIX: Final = "spool-"
 INCOMING_PREFIX: Final = "incoming-"
 """Of another member."""
 INCOMING_KEPT_S: Final = 3600.0
-UNFINISHED: Final = "member.part"
-"""The member's directory while a restore or a backup writes it; beside ``member``."""
 
 
 def remove_leftovers(member: Path) -> None:
