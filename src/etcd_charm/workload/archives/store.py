@@ -48,7 +48,6 @@ from etcdwire.changes.segments import (
     Span,
     add_leases,
     cut_segment,
-    decode_header,
     decode_segment,
     name_segment,
     parse_name,
@@ -376,7 +375,7 @@ class ArchiveStore:
         """
         name = found.segments[found.chain[-1]]
         ((_, data),) = self._objects.read_all((name,))
-        return _cut(name, self._open(name, data), found.last_revision)[0]
+        return _cut(name, self._open(name, data), found.last_revision)[0].header
 
     def fetch_snapshot(self, found: Restorable, stream: IO[bytes]) -> None:
         """Write the snapshot that changes continue.
@@ -442,18 +441,19 @@ class ArchiveStore:
             try:
                 for name, data in self._objects.read_all(names):
                     try:
-                        header, opened = _cut(name, self._open(name, data), lasts[name])
+                        segment, opened = _cut(name, self._open(name, data), lasts[name])
+                        header = segment.header
                         if not revision and 0 < second <= header.last_second:
                             end = max(found.base.revision, reached)
-                            _demand_best_times(name, opened, second, usable, end)
+                            _demand_best_times(name, segment, second, usable, end)
                     except NeedsOperator as need:
                         unusable[name] = str(need)
                         break
                     if second and 0 < found.ended_s < header.last_second:
-                        if last := _find_last_seen(name, opened, found.ended_s):
+                        if last := _find_last_seen(segment, found.ended_s):
                             _keep(target, *_cut(name, opened, last))
                         return
-                    _keep(target, header, opened)
+                    _keep(target, segment, opened)
                     has_second = not revision and 0 < second <= header.last_second
                     is_later = header.last > found.base.revision  # only such changes date it
                     if (has_second and is_later) or 0 < revision <= header.last:
@@ -533,17 +533,18 @@ def _end_at(base: Base, revision: int, reason: str) -> NeedsOperator:
     )
 
 
-def _cut(name: str, segment: bytes, last: int) -> tuple[Header, bytes]:
+def _cut(name: str, data: bytes, last: int) -> tuple[Segment, bytes]:
     """Verify a segment, and return it without the revisions after one: they are of another history."""
     with _naming(name):
-        whole = decode_segment(segment)
-        if whole.header.last > last:
-            segment = cut_segment(whole, last)
-        return decode_header(segment), segment
+        segment = decode_segment(data)
+        if segment.header.last > last:
+            data = cut_segment(segment, last)
+            segment = decode_segment(data)
+        return segment, data
 
 
 def _demand_best_times(
-    name: str, segment: bytes, second: int, usable: Mapping[Span, str], revision: int
+    name: str, segment: Segment, second: int, usable: Mapping[Span, str], revision: int
 ) -> None:
     """Refuse a segment that was late at a second, if others have its changes after a revision.
 
@@ -552,25 +553,21 @@ def _demand_best_times(
     Raises:
         NeedsOperator: they have.
     """
-    with _naming(name):
-        moments = decode_segment(segment).moments
-    reaching = (one for one in moments if one.second >= second and one.revision > revision)
+    reaching = (one for one in segment.moments if one.second >= second and one.revision > revision)
     if (first := next(reaching, None)) and first.is_late:
         others = (span for span, other in usable.items() if other != name)
         if find_end(find_chain(others, revision)) >= first.revision:
             raise NeedsOperator(f"{name} was archived late")
 
 
-def _keep(folder: Path, header: Header, segment: bytes) -> None:
-    with open_sparing(folder / name_segment(header.first, header.last)) as file:
-        file.write(segment)
+def _keep(folder: Path, segment: Segment, data: bytes) -> None:
+    with open_sparing(folder / name_segment(segment.header.first, segment.header.last)) as file:
+        file.write(data)
 
 
-def _find_last_seen(name: str, segment: bytes, second: int) -> int:
+def _find_last_seen(segment: Segment, second: int) -> int:
     """Return up to which revision all of a segment was seen by the end of a second; 0 if nothing was."""
-    with _naming(name):
-        moments = decode_segment(segment).moments
-    seen = takewhile(lambda moment: moment.second <= second, moments)
+    seen = takewhile(lambda moment: moment.second <= second, segment.moments)
     return max((moment.revision for moment in seen), default=0)
 
 
