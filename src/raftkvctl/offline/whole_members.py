@@ -34,17 +34,26 @@ class NewMember:
         self._data_dir = data_dir
         self._log_dir = log_dir
         self._made: list[Path] = []
+        self._is_own = False
 
-    def begin(self) -> None:
+    def begin(self, *, is_locked: bool) -> None:
         """The name is durable first: without it a member would found an empty cluster after a power cut.
 
         For the same reason the name that an interrupted command left stays, even if this one fails.
+
+        Raises:
+            FileExistsError: without a lock, nothing shows that the command which left it has ended.
         """
-        if _is_directory(self.directory):
-            self._empty()
-        else:
+        if not _is_directory(self.directory):
             self.directory.mkdir(mode=0o700)
             self._made.append(self.directory)
+        elif not is_locked:
+            raise FileExistsError(
+                f"{self.directory} exists, and its file system has no locks: unless another command "
+                "is writing there, delete it and run this one again"
+            )
+        self._is_own = True
+        self._empty()
         self._sync_names()
 
     def make_log_dir(self) -> Path:
@@ -70,7 +79,7 @@ class NewMember:
 
     def remove(self) -> None:
         """Remove what this command has made, and nothing of another's."""
-        if not _is_directory(self.directory):
+        if not (self._is_own and _is_directory(self.directory)):
             return  # not begun, or it has its name: a member may be running there
         with contextlib.suppress(OSError):
             self._empty()
@@ -106,11 +115,11 @@ def making_member(data_dir: Path, log_dir: Path) -> Iterator[NewMember]:
         OSError: another command is writing one, or it cannot be made.
     """
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with _locked(data_dir):
+    with _locked(data_dir) as is_locked:
         demand_free(data_dir / "member")
         new = NewMember(data_dir, log_dir)
         try:
-            new.begin()
+            new.begin(is_locked=is_locked)
             demand_free(data_dir / "member")  # see ``data_dir.make_private``
             yield new
             new.finish()
@@ -120,15 +129,15 @@ def making_member(data_dir: Path, log_dir: Path) -> Iterator[NewMember]:
 
 
 @contextlib.contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def _locked(directory: Path) -> Iterator[bool]:
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         try:
-            take_lock(descriptor)
+            is_locked = take_lock(descriptor)
         except BlockingIOError:
             raise OSError(
                 f"another command is writing {directory}: wait, or choose another directory"
             ) from None
-        yield
+        yield is_locked
     finally:
         os.close(descriptor)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import shutil
 import sys
 from collections.abc import Callable
@@ -29,6 +30,7 @@ from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
 from raftkv.snapshot import etcd_form as form
 from raftkvctl.offline import member_directory, restore
+from raftkvctl.offline.whole_members import making_member
 from raftkvctl.options import UsageError
 
 URL = "http://localhost:2380"
@@ -256,6 +258,21 @@ def test_of_two_restores_at_once_one_succeeds_and_its_member_stays(
         facts = member_directory.inspect(winner.data_dir, winner.wal_dir)
         assert (facts.members[0].name, facts.revision) == (winner.name, 2), line
     assert line > 10
+
+
+def test_commands_that_get_no_lock_share_no_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOLCK, "No locks available")
+
+    monkeypatch.setattr("fcntl.flock", refuse)
+    making = partial(making_member, tmp_path, tmp_path / "member" / "wal")
+    with making() as first:
+        (first.directory / "store").write_text("whole")
+        with pytest.raises(FileExistsError, match="its file system has no locks"), making():
+            pass
+    assert (tmp_path / "member" / "store").read_text() == "whole"
 
 
 def test_a_refused_snapshot_leaves_the_mark_of_an_interrupted_restore(tmp_path: Path) -> None:
