@@ -48,8 +48,8 @@ def add_commands(
     )
     command.add_argument("file", type=Path)
     command.add_argument("--name", default="default")
-    command.add_argument("--data-dir", type=Path, default=None)
-    command.add_argument("--wal-dir", type=Path, default=None)
+    command.add_argument("--data-dir", default="")
+    command.add_argument("--wal-dir", default="")
     command.add_argument("--initial-cluster", default="default=http://localhost:2380")
     command.add_argument("--initial-cluster-token", default="etcd-cluster")
     command.add_argument("--initial-advertise-peer-urls", default="http://localhost:2380")
@@ -220,8 +220,8 @@ def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
         arguments.file,
         restore.Target(
             name=arguments.name,
-            data_dir=arguments.data_dir or Path(f"{arguments.name}.etcd"),
-            wal_dir=arguments.wal_dir,
+            data_dir=Path(arguments.data_dir or f"{arguments.name}.etcd"),
+            wal_dir=Path(arguments.wal_dir) if arguments.wal_dir else None,
             initial_cluster=arguments.initial_cluster,
             token=arguments.initial_cluster_token,
             advertise_peer_urls=arguments.initial_advertise_peer_urls,

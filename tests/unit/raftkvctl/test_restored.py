@@ -29,6 +29,7 @@ from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
 from raftkv.snapshot import etcd_form as form
+from raftkvctl.__main__ import run
 from raftkvctl.offline import member_directory, restore
 from raftkvctl.offline.whole_members import making_member
 from raftkvctl.options import UsageError
@@ -281,3 +282,12 @@ def test_a_refused_snapshot_leaves_the_mark_of_an_interrupted_restore(tmp_path: 
     with pytest.raises(UsageError, match="missing hash"):
         restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=False)
     assert (tmp_path / "member.part").exists()
+
+
+def test_empty_flags_name_the_same_directories_as_for_a_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    snapshot, flags = write_snapshot(tmp_path / "snapshot", b"1"), ["--data-dir=", "--wal-dir="]
+    assert run(["snapshot", "restore", str(snapshot), "--skip-hash-check", *flags]) == 0
+    assert has_member(check(read(flags, {})))
