@@ -61,7 +61,7 @@ def copy_member(source: Place, target: Place) -> None:
     """
     if not (source.store / "data.mdb").exists():
         raise UsageError(f"{source.data_dir}: no member of raftkvd lives here")
-    if not source.log.is_dir() or not list_segments(source.log):
+    if not source.log.is_dir() or not any(source.log.glob("*.wal")):
         raise UsageError(f"{source.log}: there is no log: give the member's --wal-dir")
     demand_free(target.store.parent, target.log)
     if (source.store.parent / DIVERGED).exists():  # it may be all that is left, so it is copied

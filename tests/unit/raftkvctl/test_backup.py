@@ -132,3 +132,10 @@ def test_no_backup_is_made_with_the_log_of_another_member(tmp_path: Path) -> Non
     with pytest.raises(UsageError, match="give the member's --wal-dir"):
         copy_member(Place(tmp_path / "a", Place(tmp_path / "b").log), Place(tmp_path / "copy"))
     assert list((tmp_path / "copy").iterdir()) == []
+
+
+def test_the_log_of_an_etcd_is_named_as_that(tmp_path: Path) -> None:
+    found_cluster(check(flags.read([f"--data-dir={tmp_path / 'source'}"], {})))
+    (tmp_path / "0000000000000000-0000000000000000.wal").touch()
+    with pytest.raises(UsageError, match="perhaps one of etcd"):
+        copy_member(Place(tmp_path / "source", tmp_path), Place(tmp_path / "copy"))
