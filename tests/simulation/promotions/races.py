@@ -20,23 +20,19 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.errors import ApiError, Code
 from etcdwire.own_services.standby import SERVICE
-from etcdwire.protobuf import Message, decode
-from kvclient import Client, KvClientError, RequestError, Unavailable
+from etcdwire.protobuf import Message
+from kvclient import KvClientError, RequestError
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.chores import OwnWaiter
 from raftkv.server.following import calls, follower, lookout, proposals, status, switch
-from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.part import HAND_OVER_S, Following
-from raftkv.server.following.proposals import NotAppliedError, Proposals
 from raftkv.server.following.room import Room
-from raftkv.server.following.source import TIMEOUT_S, Source
-from raftkv.server.following.status import Progress
 from tests.simulation.promotions.cluster import Cluster
-from tests.simulation.promotions.replicated import Member, Standby
+from tests.simulation.promotions.link import LinkedSource, Reader
+from tests.simulation.promotions.replicated import Standby
 from tests.simulation.promotions.scheduler import (
     HOLDS_S,
     Event,
-    KilledError,
     Mailbox,
     Scheduler,
     Semaphore,
@@ -44,108 +40,7 @@ from tests.simulation.promotions.scheduler import (
 )
 
 TROUBLE_S = 20.0
-STOPS = (b"/Alarm", b"/HandOver", b"/Retire")
 R = TypeVar("R", bound=Message)
-T = TypeVar("T")
-
-
-class Link(Client):
-    """Calls to the primary. A request may still arrive when its sender has given up."""
-
-    def __init__(self, race: Race) -> None:
-        super().__init__("http://primary")
-        self._race = race
-
-    def call(self, path: bytes, request: Message, response: type[R], **_: Any) -> R:
-        ask = partial(self._race.ask_primary, path, request, response)
-        if isinstance(request, m.AlarmRequest):
-            self._race.note_alarm(request)
-        return self.send(ask, is_decisive=path.endswith(STOPS))
-
-    def dial(self, timeout_s: float | None = None) -> Any:
-        """For the ends of alarms, which arrive together."""
-
-        def unary_many(path: bytes, bodies: Sequence[bytes], *_: object) -> list[object]:
-            ask = partial(self._race.ask_primary, path, response=m.AlarmResponse)
-            requests = [decode(m.AlarmRequest, body) for body in bodies]
-            for request in requests:
-                self._race.note_alarm(request)
-            return self.send(lambda: [ask(one) for one in requests], is_decisive=True)
-
-        return SimpleNamespace(unary_many=unary_many, close=lambda: None)
-
-    def send(self, ask: Callable[[], T], *, is_decisive: bool = False) -> T:
-        scheduler, answers = self._race.scheduler, list[T | RequestError]()
-        hold_share = self._race.decisive_share * is_decisive
-
-        def arrive() -> None:
-            try:
-                answer: T | RequestError = ask()
-            except RequestError as error:
-                answer = error
-            if is_decisive:
-                self._race.write()
-                if scheduler.chance.random() < 0.3:
-                    scheduler.hurry()
-            scheduler.soon(partial(answers.append, answer), task.pace_s, hold_share)
-
-        task = cast(Task, scheduler.task)
-        if task.is_killed:
-            raise KilledError
-        if not is_decisive and scheduler.chance.random() < 0.7:  # more seeds in the same time
-            return ask()
-        scheduler.soon(arrive, task.pace_s, hold_share)
-        if not scheduler.wait(lambda: answers, TIMEOUT_S):
-            raise Unavailable("no answer in time", is_ambiguous=True)
-        self._race.is_decided = is_decisive
-        if isinstance(answers[0], RequestError):
-            raise answers[0]
-        return answers[0]
-
-
-class LinkedSource(Source):
-    """Without a socket."""
-
-    def __init__(self, race: Race) -> None:
-        self.client = Link(race)
-
-    def pin(self, seen: m.ResponseHeader) -> Source:
-        return self
-
-    def read_lease_times(self, lease_ids: Sequence[int]) -> dict[int, int]:
-        found = {lease_id: self.client.lease_time_to_live(lease_id) for lease_id in lease_ids}
-        return {lease_id: left.granted_s for lease_id, left in found.items() if left is not None}
-
-
-class Reader:
-    """Stands for ``Follower``: it brings changes, and the primary is never replaced."""
-
-    def __init__(self, race: Race, member: Member, progress: Progress) -> None:
-        self._race, self._member = race, member
-        self._is_over = False
-        progress.compared_at_s = 0.0
-
-    def start(self) -> None:
-        self._member.start_thread("follow", self._run)
-
-    def stop(self) -> None:
-        self._is_over = True
-
-    def _run(self) -> None:
-        scheduler, term = self._race.scheduler, self._member.term
-        ours, theirs = self._member.machine, self._race.primary.machine.kv
-        while scheduler.wait(lambda: self._is_over or ours.kv.revision < theirs.revision):
-            if self._is_over or ours.standby.phase != Phase.FOLLOWING:
-                return
-            header = m.ResponseHeader(1, revision=theirs.revision)
-            course = Course(Standing(ours.standby, ours.kv.revision), header)
-            try:
-                for command in course.take(1, list(theirs.history(course.start_revision))):
-                    made = Proposals(cast(Any, self._member), term=term)
-                    made.submit(command)
-                    made.finish()
-            except NotAppliedError:
-                scheduler.sleep(0.5)
 
 
 class Race:
@@ -162,17 +57,19 @@ class Race:
         """Of the calls that stop the primary or let it go on, and of their answers: so many hang."""
         self.open_count = 0
         """Of the promotions that were asked for, and are not known to have failed."""
-        self.praised: list[Standby] = []
+        self.successes: list[Standby] = []
         """Those that have answered "Promoted"."""
         self.is_quiet = False
         self._part = Following(cast(Any, self.primary), self.scheduler.monotonic)
         self._writes_count = 0
         self._prospects: dict[Task, Callable[[], bool]] = {}
+        """Whether a switch may succeed."""
         self._raisers: dict[int, Task] = {}
         """By the mark of an alarm."""
-        self.is_decided = False
+        self.was_decisive = False
         """Whether a decisive call has just been answered."""
-        self._haste = chance.choice([0.02, 0.05, 0.15])
+        self._trouble_share = chance.choice([0.02, 0.05, 0.15])
+        """Of the steps of threads."""
         troubles = [self._elect, self._regain, self._lose_quorum, self._restart, self._force]
         self._troubles = chance.sample(troubles, chance.randint(1, 3))
 
@@ -190,11 +87,6 @@ class Race:
                 thread._host.cluster.may_succeed, task, thread._host.term
             )
 
-        def read(
-            member: Member, _: object, __: object, progress: Progress, *_a: Any, **_k: Any
-        ) -> Reader:
-            return Reader(self, member, progress)
-
         def raise_again(_: str) -> None:
             raise  # noqa: PLE0704 - called where an exception is handled
 
@@ -206,7 +98,7 @@ class Race:
             patch.setattr(kind, "start", start)
         patch.setattr(lookout._LOG, "exception", raise_again)
         patch.setattr(proposals, "queue", queues)
-        patch.setattr(follower, "Follower", read)
+        patch.setattr(follower, "Follower", lambda *given, **_: Reader(self, given[0], given[3]))
         patch.setattr(lookout, "Source", lambda _: LinkedSource(self))
         patch.setattr(lookout, "has_changed", lambda *_, **__: False)
         patch.setattr(Following, "_ask_room", lambda *_, **__: Room())
@@ -245,7 +137,7 @@ class Race:
 
     def check(self) -> None:
         """A standby that took over as planned, or says so, has all that the primary will ever have."""
-        heirs = [one for one in self.standbys if one.promotion or one in self.praised]
+        heirs = [one for one in self.standbys if one.promotion or one in self.successes]
         assert len(heirs) <= 1, "two have taken over"
         for heir in heirs:
             ours, theirs = heir.truth.machine, self.primary.machine
@@ -283,21 +175,18 @@ class Race:
         task.hold_share = 0
         if self.is_quiet or task.name == "follow":
             return
+        is_look, disturb = task.name == "raftkv-lookout", partial(self._choose, [self._disturb])
+        share = self._trouble_share * (8 if self.was_decisive else 1)
+        self.was_decisive = False
         if not self.is_stopped:
-            is_due = task.name == "raftkv-lookout" and chance.random() < self._haste / 2
-        else:
-            is_due = chance.random() < self._haste * (8 if self.is_decided else 1)
-        self.is_decided = False
-        if self.is_stopped and task.name == "raftkv-lookout":
-            task.hold_share = self._haste
-        if not is_due:
-            return
-        if not self.is_stopped or chance.random() < 0.3:
-            task.hold_share = 1
-        if self.is_stopped and chance.random() < 0.7:
-            scheduler.later(0, chance.choice([scheduler.release, scheduler.hurry]))
-        else:
-            scheduler.later(0, partial(self._choose, [self._disturb]))
+            if is_look and chance.random() < self._trouble_share / 2:
+                task.hold_share = 1
+                scheduler.later(0, disturb)
+        elif chance.random() < share:
+            task.hold_share = chance.random() < 0.3
+            scheduler.later(0, chance.choice([scheduler.release, scheduler.hurry, disturb]))
+        elif is_look:
+            task.hold_share = self._trouble_share
 
     def _disturb(self, standby: Standby) -> None:
         """An operator may promote at once: before or after the members' next tick."""
@@ -340,7 +229,7 @@ class Race:
 
     def _hear(self, standby: Standby, result: ApiError | float) -> None:
         if isinstance(result, float):
-            self.praised.append(standby)
+            self.successes.append(standby)
             assert standby.promotion or not self.is_etcd, "the end of the alarm may be on its way"
         elif "took over already" in result.message:
             assert standby.has_taken_over, result.message
@@ -373,7 +262,7 @@ class Race:
         for _ in range(5):
             if not any(one.has_taken_over for one in self.standbys):
                 self._promote(self.standbys[0])
-                scheduler.run(max(HOLDS_S), lambda: bool(self.praised))
+                scheduler.run(max(HOLDS_S), lambda: bool(self.successes))
         assert any(one.has_taken_over for one in self.standbys), "no promotion works"
 
     def _count_primaries(self) -> int:

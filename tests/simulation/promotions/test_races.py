@@ -1,4 +1,4 @@
-"""Promotions in random orders of their threads: see ``promotions.races``. Planted bugs must be found."""
+"""Promotions in random orders of their threads: see ``races``. Planted bugs must be found."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from raftkv.server.following.switch import Switch
 from tests.simulation.promotions.races import run_race
 
 SEEDS = 6000 if os.environ.get("RAFTKV_LONG") else 300
-MUTANT_SEEDS = 3000
+MUTANT_SEEDS = 10_000
 
 
 def test_a_planned_promotion_loses_nothing_in_any_order():
     races = map(run_race, range(SEEDS))
-    assert sum(bool(race.praised) for race in races) > SEEDS / 2
+    assert sum(bool(race.successes) for race in races) > SEEDS / 2
 
 
 def let_a_stopped_lookout_end_stops(patch):
@@ -81,7 +81,7 @@ def take_force_for_success(after, patch):
     "plant",
     [
         let_a_stopped_lookout_end_stops,
-        ask_for_a_switch_after_confirming,
+        pytest.param(ask_for_a_switch_after_confirming, marks=pytest.mark.long),  # rare
         end_stops_without_a_quorum,
         switch_with_the_threads_of_a_former_term,
         promote_in_any_term,

@@ -1,0 +1,222 @@
+"""Random stories of a ``World``. Planted bugs must be found."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from functools import cache, partial
+from typing import Any
+
+import pytest
+
+from etcdwire import messages as m
+from etcdwire.own_services.standby import StandbyStatusResponse
+from etcdwire.protobuf import Message
+from kvclient.archive.phases import read_part
+from raftkv.lease.lessor import UNKNOWN_TTL_S
+from raftkv.server.following import etcd_stop, lookout, switch
+from raftkv.server.following.lookout import Lookout
+from raftkv.server.following.proposals import (
+    NotAppliedError,
+    Proposals,
+    list_client_urls,
+)
+from raftkv.server.following.source import Source
+from raftkv.server.following.switch import Switch
+from tests.simulation.promotions.world import (
+    World,
+)
+
+SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 150
+MUTANT_SEEDS = 300
+
+
+def run(seed: int, clocks: Callable[[World], None]) -> World:
+    world = World(seed)
+    clocks(world)
+    world.run()
+    return world
+
+
+def test_one_cluster_has_all_that_was_acknowledged(clocks: Callable[[World], None]) -> None:
+    promotions = {False: 0, True: 0}
+    for seed in range(SEEDS):
+        world = run(seed, clocks)
+        promotions[world.is_etcd] += world.promotions
+    assert min(promotions.values()) > SEEDS / 10
+
+
+def let_deletions_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """etcd is stopped by NOSPACE: its revision runs on after the promotion."""
+    monkeypatch.setattr(etcd_stop, "KIND", "NOSPACE")
+    monkeypatch.setattr(etcd_stop, "ALARM", m.AlarmType.NOSPACE)
+
+
+def raise_no_guard(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The full quota of an old etcd takes the place of the alarm that stops it."""
+    monkeypatch.setattr(etcd_stop, "_NEEDS_GUARD", re.compile("none"))
+
+
+def leave_the_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Who follows a leader that died in a switch does not look for what it left."""
+    monkeypatch.setattr(Lookout, "_may_end_stops", lambda _: False)
+
+
+def trust_a_retired_primary(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A standby has all that its primary has, so it calls itself up to date."""
+    monkeypatch.setattr(lookout, "RETIRED", "")
+
+
+def ignore_other_standbys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two standbys take over from one etcd."""
+    monkeypatch.setattr(etcd_stop.StoppedEtcd, "_demand_sole", lambda _: None)
+    monkeypatch.setattr(lookout, "RETIRED", "")
+
+
+def leave_leases_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A promotion brings no more leases than any other look."""
+    look = Lookout.look
+    monkeypatch.setattr(Lookout, "look", lambda lookout, **_: look(lookout))
+
+
+def trust_known_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A lease that was granted again with its ID keeps the time that it had before."""
+    bring = Lookout._bring_leases
+
+    def bring_new(made: Lookout, here: Any, asked: Sequence[int], proposals: Proposals) -> None:
+        times = here.leases
+        unknown = [i for i in asked if times.get(i, UNKNOWN_TTL_S) == UNKNOWN_TTL_S]
+        bring(made, here, unknown, proposals)
+
+    monkeypatch.setattr(Lookout, "_bring_leases", bring_new)
+
+
+def promote_a_full_standby(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The primary retires for a cluster that takes no writes."""
+    monkeypatch.setattr(Switch, "_demand_room", lambda _: None)
+
+
+def ask_disks_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A disk that fills while the standby catches up does not keep it from stopping the primary."""
+    monkeypatch.setattr(Switch, "_demand_disks", cache(Switch._demand_disks))
+
+
+def overlook_rivals(monkeypatch: pytest.MonkeyPatch) -> None:
+    """While another standby tries to stop the etcd as well, no leases are brought."""
+    look = Lookout.look
+
+    def look_away(made: Lookout, *, is_whole: bool = False) -> None:
+        try:
+            look(made, is_whole=is_whole)
+        except NotAppliedError as error:
+            if "has retired" not in str(error):
+                raise
+
+    monkeypatch.setattr(Lookout, "look", look_away)
+
+
+def promote_in_any_term(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Who lost the lead within a switch and has it again finishes what the next look has ended."""
+    begin = Proposals.__init__
+    monkeypatch.setattr(
+        Proposals, "__init__", lambda one, host, *given, **_: begin(one, host, *given)
+    )
+
+
+def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The primary is stopped before its rows are compared."""
+    monkeypatch.setattr(Switch, "_await_comparison", lambda _: None)
+
+
+def compare_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A break while a promotion is prepared does not keep it from stopping the primary."""
+    monkeypatch.setattr(Switch, "_await_comparison", cache(Switch._await_comparison))
+
+
+def overlook_a_late_break(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whichever cluster got the stop retires."""
+    monkeypatch.setattr(Switch, "_demand_compared", lambda _: None)
+
+
+def trust_any_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody counts the keys after an old etcd's compaction."""
+    monkeypatch.setattr(lookout, "keeps_deletions", lambda _: True)
+
+
+def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A standby ends the alarm of one that has the same flags."""
+    for module in (lookout, switch):
+        monkeypatch.setattr(module, "list_names", list_client_urls)
+
+
+def trust_as_many_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nobody looks for keys that were created again after a withheld deletion."""
+    monkeypatch.setattr(lookout, "find_misfits", lambda *_: ())
+
+
+def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:
+    """An answer of this kind counts, whoever gave it."""
+    ask_current = Source._ask_current
+
+    def ask_any(made: Source, read: m.ResponseHeader, ask: Callable[[], Any]) -> Any:
+        answer = ask()
+        return answer if isinstance(answer, kind) else ask_current(made, read, ask)
+
+    monkeypatch.setattr(Source, "_ask_current", ask_any)
+
+
+def trust_any_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Users come from whichever member a proxy chooses."""
+    monkeypatch.setattr(lookout, "are_older", lambda *_: False)
+
+
+def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The status of a member that calls itself retired counts as a linearizable read."""
+    read_header = Source.read_header
+
+    def read_any(source: Source) -> m.ResponseHeader:
+        part = read_part(source.client)
+        return part.header if part.header and part.phase == "retired" else read_header(source)
+
+    monkeypatch.setattr(Source, "read_header", read_any)
+
+
+@pytest.mark.parametrize(
+    "plant",
+    [
+        let_deletions_pass,
+        raise_no_guard,
+        leave_the_alarm,
+        trust_a_retired_primary,
+        ignore_other_standbys,
+        leave_leases_behind,
+        trust_known_leases,
+        promote_a_full_standby,
+        ask_disks_once,
+        overlook_rivals,
+        promote_in_any_term,
+        promote_in_doubt,
+        compare_once,
+        overlook_a_late_break,
+        pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
+        pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
+        trust_any_snapshot,
+        mark_by_urls_alone,
+        trust_any_compaction,
+        trust_as_many_keys,
+        trust_a_retired_member_s_revision,
+    ],
+)
+def test_planted_bugs_are_found(
+    plant: Callable[[pytest.MonkeyPatch], None],
+    monkeypatch: pytest.MonkeyPatch,
+    clocks: Callable[[World], None],
+) -> None:
+    plant(monkeypatch)
+    for seed in range(MUTANT_SEEDS):
+        try:
+            run(seed, clocks)
+        except AssertionError:
+            return
+    pytest.fail(f"{MUTANT_SEEDS} seeds did not find it")
