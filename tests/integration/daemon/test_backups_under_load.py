@@ -1,22 +1,32 @@
-"""``backup`` beside a member that takes writes: a copy has all that was acknowledged, or is refused."""
+"""Copies of a member that takes writes: each has all that was acknowledged, or is refused."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import random
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import FrameType
 
 import pytest
 
+from etcdwire.changes.rows import key_of
+from etcdwire.messages import HashRequest, HashResponse
+from kvclient import Client
+from raftkv.bbolt.reader import Database
+from raftkv.snapshot import etcd_form
+from raftkv.snapshot.source import database_bytes
 from raftkvctl.offline.backup import ATTEMPTS, Place, copy_member
 from raftkvctl.options import UsageError
-from tests.kit.servers import SOURCES, Cluster
+from tests.kit.servers import PATIENT_S, SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
+HASH = b"/etcdserverpb.Maintenance/Hash"
 STORED_REVISION = """
 import pathlib, sys
 from raftkv.backend import environment, schema
@@ -80,3 +90,79 @@ def test_no_copy_is_kept_whose_pages_the_member_may_have_used_again(
     assert (copy / "member").exists() != is_refused
     if not is_refused:
         assert read_stored_revision(copy) == (first if way == "directly" else revisions[-1])
+
+
+def list_files(process: int) -> list[Path]:
+    """Those that it has open."""
+    found = []
+    with contextlib.suppress(OSError):  # it has ended
+        for link in Path(f"/proc/{process}/fd").iterdir():
+            with contextlib.suppress(OSError):
+                found.append(link.readlink())
+    return found
+
+
+def find_writer(member: Process) -> int:
+    """The process that has begun to write a snapshot; 0 if there is none."""
+    assert member.process is not None
+    for task in Path(f"/proc/{member.process.pid}/task").glob("*/children"):
+        with contextlib.suppress(OSError):  # a thread that has ended
+            for child in map(int, task.read_text().split()):
+                if any(file.name.startswith("export-") for file in list_files(child)):
+                    return child
+    return 0
+
+
+def save_slowly(member: Process, client: Client, target: Path, keys: list[bytes]) -> None:
+    """Save a snapshot whose writer stands still during several commits; ``keys`` gets their keys."""
+    with (
+        target.open("wb") as file,
+        Client([member.client_url], timeout_s=PATIENT_S) as saver,
+        ThreadPoolExecutor(1) as threads,
+    ):
+        saved, writer = threads.submit(saver.snapshot, file.write), 0
+        while not (writer or saved.done()):
+            writer = find_writer(member)
+        if writer:
+            with contextlib.suppress(ProcessLookupError), contextlib.ExitStack() as stack:
+                os.kill(writer, signal.SIGSTOP)
+                stack.callback(os.kill, writer, signal.SIGCONT)
+                for _ in range(4):
+                    put_some(client, keys, 20)
+                    client.call(HASH, HashRequest(), HashResponse)  # waits for a commit
+        saved.result()
+
+
+def put_some(client: Client, keys: list[bytes], count: int) -> None:
+    for _ in range(count):
+        keys.append(b"%d" % len(keys))
+        client.put(keys[-1], bytes(1500))
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_snapshots_are_of_one_revision_whatever_came_before(tmp_path: Path, seed: int) -> None:
+    steps = ["nothing", "the lock file is removed", "defragmentation", "restart"] * 2
+    random.Random(seed).shuffle(steps)
+    keys: list[bytes] = []
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        (member,) = cluster.members
+        put_some(client, keys, 2000)
+        for step in steps:
+            assert member.process is not None
+            if step == "the lock file is removed":
+                for file in list_files(member.process.pid):
+                    if file.name == "lock.mdb":
+                        file.unlink()
+            elif step == "defragmentation":
+                client.defragment()
+            elif step == "restart":
+                member.kill()
+                cluster.start_members()
+                client.get("0")  # on a new connection
+            acknowledged, target = keys[:], tmp_path / "snapshot.db"
+            save_slowly(member, client, target, keys)
+            with Database(target, database_bytes(target)) as database:
+                found = [key_of(row) for _, row in database.rows(etcd_form.KEY)]
+                own = dict(database.rows(etcd_form.OWN))
+            assert found == acknowledged, step
+            assert etcd_form.main_of(own[etcd_form.OWN_REVISION]) == len(found) + 1, step

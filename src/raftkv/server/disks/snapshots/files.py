@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -65,12 +64,23 @@ class SnapshotFiles:
 
 
 class _Reading:
-    """One process that reads the files."""
+    """One process that reads the files.
+
+    A view of our own keeps the pages of the present state and of all later ones. That of the process
+    counts only if it finds our lock file, and whoever cleans ``/dev/shm`` may have removed that.
+    """
 
     def __init__(self, files: StoreFiles) -> None:
         self.is_over = False
         """Other files took their place."""
-        self.release: Callable[[], None] = files.read(self._replaced)
+        self._view = files.open_view()
+        self._release = files.read(self._replaced)
+
+    def release(self) -> None:
+        if not self.is_over:
+            self._view.close()
+        self._release()
 
     def _replaced(self) -> None:
+        self._view.close()
         self.is_over = True

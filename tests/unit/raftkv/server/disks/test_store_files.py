@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 from crc32c import crc32c
@@ -35,6 +37,7 @@ from raftkv.server.process.pace import Pace
 from raftkv.store.v2.tree import TreeV2
 from raftkv.values import Index, Term
 from tests.kit.entries import whole_state_of
+from tests.kit.servers import SOURCES
 from tests.kit.stored_member import StoredMember
 
 ROWS = 5 * HASH_SLICE_ROWS
@@ -189,6 +192,55 @@ def test_a_member_may_stop_while_a_snapshot_is_written(member: Path) -> None:
             await writing
 
     asyncio.run(run())
+
+
+READ_AFTER_A_LINE = """
+import pathlib, sys
+from raftkv.backend import environment, schema
+view = environment.Environment(pathlib.Path(sys.argv[1]), readonly=True).view()
+print(flush=True)
+input()
+print({value for _, value in view.scan(schema.Table.ROWS)})
+"""
+
+
+class OvertakenWriters(Writers):
+    """Their process opens the store, and reads it only after all rows have changed several times."""
+
+    def __init__(self, owner: Owner) -> None:
+        super().__init__()
+        self._files = owner.files
+
+    async def run(self, verb: str, source: Path, target: Path) -> bytes:
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", READ_AFTER_A_LINE, source,
+            stdin=PIPE, stdout=PIPE, env={"PYTHONPATH": SOURCES},
+        )  # fmt: skip
+        assert process.stdout is not None
+        await process.stdout.readline()
+        for _ in range(5):
+            committed = asyncio.Event()
+            rows = [(Table.ROWS, number.to_bytes(8, "big"), b"new") for number in range(ROWS)]
+            self._files.submit(FlushBatch(others=[*rows], done=committed.set))
+            await committed.wait()
+            self._files.committed()
+        return (await process.communicate(b"\n"))[0]
+
+
+@pytest.mark.parametrize("is_lock_removed", [False, True])
+def test_a_snapshot_is_of_one_state(member: Path, *, is_lock_removed: bool) -> None:
+    """On btrfs the lock file lies in ``/dev/shm``, from which systemd removes a user's files at logout."""
+
+    async def run() -> bytes:
+        owner = Owner(member)
+        if is_lock_removed:
+            (owner.files._environment._opened / "lock.mdb").unlink()
+        snapshots = SnapshotFiles(owner.files, lambda then: then(), OvertakenWriters(owner))
+        printed = await snapshots.write("export", member / "snapshot")
+        owner.close()
+        return printed
+
+    assert asyncio.run(run()) == b"{b'old'}\n"
 
 
 @pytest.mark.parametrize("turns", range(3))
