@@ -266,6 +266,13 @@ class Environment:
         except OSError:
             return 0
 
+    def is_in_place(self) -> bool:
+        """Whether its directory still has the data file that is written."""
+        try:
+            return os.path.samestat(os.fstat(self._witness), (self.directory / DATA).stat())
+        except OSError:
+            return False
+
     def used_bytes(self) -> int:
         """Bytes of pages in use by what is replicated: what deletion and compaction give back.
 

@@ -34,6 +34,7 @@ _NO_ROOM: Final = UnavailableError(
 _INTERRUPTED: Final = UnavailableError(
     Code.UNAVAILABLE, "etcdserver: defragmentation was interrupted by a snapshot"
 )
+MOVED: Final = "the data directory was moved or replaced while the member runs"
 Defragmented = Callable[[ApiError | None], None]
 Commit = Callable[[Callable[[], None]], None]
 """Writes all that is in memory, and calls what it is given once that is durable."""
@@ -83,6 +84,10 @@ class StoreFiles:
     def size_bytes(self) -> int:
         """Size of the data file."""
         return self._environment.size_bytes()
+
+    def is_in_place(self) -> bool:
+        """Whether ``directory`` has these files; it may have a restored store by now."""
+        return self._environment.is_in_place()
 
     def close(self) -> None:
         """Finish what was submitted, and close."""
@@ -180,6 +185,9 @@ class StoreFiles:
         """Copy the files without their free pages, follow their writes, let the copy take over."""
         if self._stage is not Stage.OPEN:
             done(_BUSY)
+            return
+        if not self.is_in_place():
+            done(UnavailableError(Code.UNAVAILABLE, f"raftkv: {MOVED}"))
             return
         self._stage = Stage.COPYING
         self._defragmented = done

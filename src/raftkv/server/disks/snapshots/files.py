@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.server.disks.snapshots.writers import WriterError, Writers
-from raftkv.server.disks.store_files import Commit, StoreFiles
+from raftkv.server.disks.store_files import MOVED, Commit, StoreFiles
 
 SPACE_EVERY_S: Final = 0.5
 """How often a snapshot that waits for a commit looks whether the disk is full."""
@@ -41,6 +41,8 @@ class SnapshotFiles:
                 if not reading.is_over:
                     raise
             else:
+                if not self._files.is_in_place():
+                    raise WriterError(MOVED)
                 if not reading.is_over:
                     return printed
             finally:

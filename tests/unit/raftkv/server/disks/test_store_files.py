@@ -30,7 +30,7 @@ from raftkv.server.disks.backend_hashes import BackendHashes
 from raftkv.server.disks.data_dir import StoreView
 from raftkv.server.disks.limits import HASH_SLICE_ROWS
 from raftkv.server.disks.snapshots.files import SnapshotFiles
-from raftkv.server.disks.snapshots.writers import Writers
+from raftkv.server.disks.snapshots.writers import WriterError, Writers
 from raftkv.server.disks.store_files import StoreFiles
 from raftkv.server.disks.threads import FlushBatch
 from raftkv.server.process.pace import Pace
@@ -190,6 +190,20 @@ def test_a_member_may_stop_while_a_snapshot_is_written(member: Path) -> None:
         owner.close()
         with pytest.raises(asyncio.CancelledError):
             await writing
+
+    asyncio.run(run())
+
+
+def test_a_store_that_was_restored_in_the_place_of_ours_is_left_alone(member: Path) -> None:
+    async def run() -> None:
+        owner = Owner(member)
+        (member / "store").rename(member / "moved")
+        make_store(member / "store", b"restored").close()
+        snapshots = SnapshotFiles(owner.files, owner.commit, Writers())
+        with pytest.raises(WriterError, match="was moved or replaced"):
+            await snapshots.write("spool", member / "snapshot")
+        assert "was moved or replaced" in str(await owner.defragment())
+        owner.close()
 
     asyncio.run(run())
 
