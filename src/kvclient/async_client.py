@@ -2,8 +2,8 @@
 
 The rules are the blocking client's: reads are repeated at the next endpoint, writes only while it
 is certain that nothing was sent; a watch shows every revision once and whole; a lock carries a
-fencing token. All calls of one client share one connection to each endpoint. Only a lease's renewal
-does not wait there behind other calls: it takes a second one.
+fencing token. All calls of one client share one connection to each endpoint. Renewals of leases have a
+second one, and a login of their own: they must not wait behind other calls, or behind what watches get.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 S = TypeVar("S", bound="AsyncClient")
 _Lane = tuple[str, bool]
-"""An endpoint, and whether the connection to it is the second one."""
+"""An endpoint, and whether the connection to it is that of renewals."""
 
 
 class AsyncClient(
@@ -84,7 +84,8 @@ class AsyncClient(
         self._password = password
         self._metadata = login.metadata_before_login(username, token)
         """The token as a header; None before the login."""
-        self._login = SharedTask[Metadata]()
+        self._logins: dict[bool, SharedTask[Metadata]] = {}
+        """By whether it is that of renewals."""
         self._doubt = login.Doubt()
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed_count = 0
@@ -117,7 +118,8 @@ class AsyncClient(
         """
         self.closed_count += 1
         self._enter_loop()
-        await self._login.end()
+        for shared in list(self._logins.values()):
+            await shared.end()
         for dialling in list(self._dialling.values()):
             await dialling.end()
         connections = [*self._connections.values(), *self._former]
@@ -137,7 +139,7 @@ class AsyncClient(
         self._connections.clear()
         self._former.clear()
         self._dialling.clear()
-        self._login = SharedTask()
+        self._logins.clear()
 
     # --- transactions -----------------------------------------------------------------------
 
@@ -336,12 +338,18 @@ class AsyncClient(
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         deadline_s = asyncio.get_running_loop().time() + limit_s
         body, age = encode(request), age_metadata(max_age_s)
+        is_renewal = path == ENDED_BY_ANSWER
 
         def attempt(metadata: Metadata) -> Coroutine[Any, Any, bytes]:
             attempts = Attempts(self._preference, deadline_s, is_write=is_write, only=endpoint)
-            return self._unary(attempts, path, body, metadata + age, is_write=is_write)
+            return self._unary(
+                attempts, path, body, metadata + age, is_write=is_write, is_renewal=is_renewal
+            )
 
-        return decode(response, await self._authenticated(attempt, deadline_s, only=endpoint))
+        answer = await self._authenticated(
+            attempt, deadline_s, only=endpoint, is_renewal=is_renewal
+        )
+        return decode(response, answer)
 
     async def _authenticated(
         self,
@@ -349,9 +357,10 @@ class AsyncClient(
         deadline_s: float,
         *,
         only: str | None = None,
+        is_renewal: bool = False,
     ) -> T:
         """Make a call with the token; once more with a new one if it was refused for the old one."""
-        metadata = await self._authenticate(deadline_s)
+        metadata = await self._authenticate(deadline_s, is_renewal=is_renewal)
         try:
             return await call(metadata)
         except Unavailable as error:
@@ -362,9 +371,9 @@ class AsyncClient(
                 raise
             refuser = error.endpoint
         with self._preference.try_first(refuser, only=only):
-            return await call(await self._authenticate(deadline_s))
+            return await call(await self._authenticate(deadline_s, is_renewal=is_renewal))
 
-    async def _authenticate(self, deadline_s: float) -> Metadata:
+    async def _authenticate(self, deadline_s: float, *, is_renewal: bool = False) -> Metadata:
         """The header of whoever is logged in, after a login if necessary: one for all tasks."""
         metadata = self._metadata
         if metadata is not None and not self._doubt.take(metadata):
@@ -372,18 +381,21 @@ class AsyncClient(
         loop = asyncio.get_running_loop()
         left_s = deadline_s - loop.time()
         if metadata is None:
-            return await self._share_login(left_s)
+            return await self._share_login(left_s, is_renewal=is_renewal)
         closed_count = self.closed_count
         with contextlib.suppress(Unavailable):
-            metadata = await self._share_login(left_s * login.DOUBT_SHARE)
+            metadata = await self._share_login(left_s * login.DOUBT_SHARE, is_renewal=is_renewal)
             self._doubt.end(loop.time())
         self._check_is_open(closed_count)
         return metadata
 
-    async def _share_login(self, left_s: float) -> Metadata:
+    async def _share_login(self, left_s: float, *, is_renewal: bool) -> Metadata:
         self._enter_loop()
+        # The endpoints share the limit: a silent one must not get more than a lease has left.
+        limit_s = left_s if is_renewal else self.timeout_s
+        log_in = partial(self._log_in, limit_s, is_renewal=is_renewal)
         try:
-            return await self._login.result(self._log_in, left_s)
+            return await self._logins.setdefault(is_renewal, SharedTask()).result(log_in, left_s)
         except asyncio.TimeoutError:
             raise Unavailable("no answer to the login") from None
 
@@ -402,13 +414,15 @@ class AsyncClient(
             self._metadata = None
         return True
 
-    async def _log_in(self) -> Metadata:
+    async def _log_in(self, limit_s: float, *, is_renewal: bool) -> Metadata:
         metadata: Metadata = ()
-        deadline_s = asyncio.get_running_loop().time() + self.timeout_s
+        deadline_s = asyncio.get_running_loop().time() + limit_s
         attempts = Attempts(self._preference, deadline_s, is_write=False)
         request = login.login_request(self._username, self._password)
         try:
-            answer = await self._unary(attempts, login.PATH, request, (), is_write=False)
+            answer = await self._unary(
+                attempts, login.PATH, request, (), is_write=False, is_renewal=is_renewal
+            )
         except RequestError as error:
             login.check_refusal(error)
         else:
@@ -417,7 +431,14 @@ class AsyncClient(
         return metadata
 
     async def _unary(
-        self, attempts: Attempts, path: bytes, body: bytes, metadata: Metadata, *, is_write: bool
+        self,
+        attempts: Attempts,
+        path: bytes,
+        body: bytes,
+        metadata: Metadata,
+        *,
+        is_write: bool,
+        is_renewal: bool,
     ) -> bytes:
         loop = asyncio.get_running_loop()
         closed_count = self.closed_count
@@ -430,7 +451,7 @@ class AsyncClient(
             try:
                 began_s = loop.time()
                 connection = await self._connect(
-                    step.endpoint, step.share_s, is_renewal=path == ENDED_BY_ANSWER
+                    step.endpoint, step.share_s, is_renewal=is_renewal
                 )
                 step = step.connected(loop.time() - began_s)
                 answer = await connection.unary(
@@ -460,8 +481,7 @@ class AsyncClient(
         self, endpoint: str, timeout_s: float, *, is_renewal: bool = False
     ) -> AsyncConnection:
         self._enter_loop()
-        shared = self._connections.get((endpoint, False))
-        lane = endpoint, is_renewal and shared is not None and shared.is_busy
+        lane = endpoint, is_renewal
         loop = asyncio.get_running_loop()
         until_s = loop.time() + timeout_s
         while True:  # others who waited for a connection may have filled it

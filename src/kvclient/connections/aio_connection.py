@@ -216,11 +216,6 @@ class AsyncConnection(asyncio.Protocol):
         """Whether calls are in flight."""
         return bool(self._streams)
 
-    @property
-    def is_busy(self) -> bool:
-        """Whether a new call may have to wait behind others; what is held holds up nobody."""
-        return len(self._streams) > self._held_count
-
     async def close(self) -> None:
         """Close; calls in flight fail with ``Unavailable``."""
         self.end()

@@ -19,7 +19,7 @@ from kvclient.connections.idle_connections import IdleConnections
 from kvclient.connections.login import Password
 from kvclient.connections.shared_login import SharedLogin
 from kvclient.errors import KvClientError, RequestError, Unavailable
-from kvclient.methods.answers import Metadata, age_metadata
+from kvclient.methods.answers import ENDED_BY_ANSWER, Metadata, age_metadata
 from kvclient.methods.calls import Calls, R, T
 from kvclient.tls import ClientTLS, CurrentContext, choose_tls
 
@@ -207,13 +207,20 @@ class Session(Calls):
             attempts = Attempts(self._preference, deadline_s, is_write=is_write, only=endpoint)
             return self._unary(attempts, path, body, metadata + age)
 
-        return decode(response, self._authenticated(attempt, deadline_s, only=endpoint))
+        is_renewal = path == ENDED_BY_ANSWER
+        answer = self._authenticated(attempt, deadline_s, only=endpoint, is_renewal=is_renewal)
+        return decode(response, answer)
 
     def _authenticated(
-        self, call: Callable[[Metadata], T], deadline_s: float, *, only: str | None = None
+        self,
+        call: Callable[[Metadata], T],
+        deadline_s: float,
+        *,
+        only: str | None = None,
+        is_renewal: bool = False,
     ) -> T:
         """Make a call with the token; once more with a new one if it was refused for the old one."""
-        metadata = self._authenticate(deadline_s)
+        metadata = self._authenticate(deadline_s, is_renewal=is_renewal)
         try:
             return call(metadata)
         except Unavailable as error:
@@ -224,11 +231,13 @@ class Session(Calls):
                 raise
             refuser = error.endpoint
         with self._preference.try_first(refuser, only=only):
-            return call(self._authenticate(deadline_s))
+            return call(self._authenticate(deadline_s, is_renewal=is_renewal))
 
-    def _authenticate(self, deadline_s: float) -> Metadata:
+    def _authenticate(self, deadline_s: float, *, is_renewal: bool = False) -> Metadata:
         """The header of whoever is logged in, after a login if necessary."""
-        metadata = self._login.get(lambda: self._log_in(deadline_s), deadline_s)
+        metadata = self._login.get(
+            lambda: self._log_in(deadline_s), deadline_s, is_renewal=is_renewal
+        )
         if self._login.doubt.take(metadata):
             now_s = time.monotonic()
             with contextlib.suppress(Unavailable):

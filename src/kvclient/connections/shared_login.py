@@ -16,15 +16,20 @@ class SharedLogin:
     """One thread at a time logs in; the others wait for the token that it gets.
 
     A login costs a member more than thousands of other calls: passwords are hashed slowly on purpose.
+    Renewals of leases take turns among themselves: another call may wait at a silent endpoint for longer
+    than a lease lasts.
     """
 
     def __init__(self, metadata: Metadata | None) -> None:
         self._metadata = metadata
         """The token as a header; None before the login."""
         self._turn = ProcessLock()
+        self._renewals_turn = ProcessLock()
         self.doubt = Doubt()
 
-    def get(self, log_in: Callable[[], Metadata], deadline_s: float) -> Metadata:
+    def get(
+        self, log_in: Callable[[], Metadata], deadline_s: float, *, is_renewal: bool = False
+    ) -> Metadata:
         """The token, after a login if there is none.
 
         Raises:
@@ -33,16 +38,17 @@ class SharedLogin:
         metadata = self._metadata
         if metadata is not None:
             return metadata
-        turn = self._turn.own
+        turn = (self._renewals_turn if is_renewal else self._turn).own
         limit_s = min(max(deadline_s - time.monotonic(), 0), threading.TIMEOUT_MAX)
         taken: list[bool] = []
         try:
             taken.extend(map(turn.acquire, (True,), (limit_s,)))  # see ``ThreadTurn.take``
             if not taken[0]:
                 raise Unavailable("no answer: another thread is still logging in")
-            if self._metadata is None:
-                self._metadata = log_in()
-            return self._metadata
+            metadata = self._metadata
+            if metadata is None:
+                metadata = self._metadata = log_in()
+            return metadata
         finally:
             if taken and taken[0]:
                 turn.release()

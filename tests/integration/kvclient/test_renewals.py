@@ -9,6 +9,8 @@ import socket
 import subprocess
 import sys
 import threading
+from collections.abc import Awaitable
+from contextlib import suppress
 
 import pytest
 
@@ -18,6 +20,7 @@ from etcdwire.errors import INVALID_AUTH_TOKEN, TOO_MANY_REQUESTS
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease
 from kvclient.connections import login
 from raftkvctl.__main__ import run
+from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.servers import PATIENT_S, SOURCES
 from tests.kit.strict_server import Line, StrictServer
 
@@ -165,3 +168,84 @@ def test_a_renewal_does_not_wait_behind_other_calls() -> None:
     with StrictServer(hold_writes, streams_max=4) as server:
         asyncio.run(write(server.url))
     assert renewer.was_asked.is_set()
+
+
+@pytest.mark.parametrize("needs_login", [False, True])
+def test_a_renewal_does_not_wait_behind_a_watch(*, needs_login: bool) -> None:
+    """The watch catches up over a slow link: no other answer gets through on its connection."""
+    renewer = Renewer(0)
+    has_token = True
+    held_up: list[bytes] = []
+
+    def serve(line: Line, stream_id: int) -> None:
+        nonlocal has_token
+        if line.watches:
+            has_token = not needs_login
+            if stream_id in line.watches:
+                line.stall(stream_id, b"")  # the connection is not silent
+            else:
+                held_up.append(line.paths[stream_id])
+        elif line.paths[stream_id] == login.PATH:
+            has_token = True
+            line.tell(stream_id, ma.AuthenticateResponse(token="t"))
+        elif not has_token:
+            line.fail(stream_id, INVALID_AUTH_TOKEN.code, INVALID_AUTH_TOKEN.message)
+        elif line.paths[stream_id].endswith(b"/LeaseGrant"):
+            line.tell(stream_id, m.LeaseGrantResponse(ID=1, TTL=3))
+        else:
+            renewer(line, stream_id)
+
+    async def watch(url: str) -> None:
+        async with AsyncClient(url, timeout_s=600, username="u", password="p") as client:
+            lease = await AsyncKeptLease.start(client, 3)
+            watching = asyncio.ensure_future(anext(client.watch("k")))
+            await lease.lost.wait()
+        await asyncio.gather(watching, return_exceptions=True)
+
+    with StrictServer(serve) as server:
+        asyncio.run(watch(server.url))
+    assert not held_up
+    assert renewer.was_asked.is_set()
+
+
+@pytest.mark.parametrize("kind", CLIENTS)
+def test_a_renewal_does_not_wait_for_the_login_of_another_call(kind: str) -> None:
+    """A member that is cut off refuses a token whose time is over, and cannot give a new one."""
+    renewer = Renewer(0)
+    is_cut_off = False
+
+    def serve(line: Line, stream_id: int) -> None:
+        if line.paths[stream_id] == login.PATH:
+            line.tell(stream_id, ma.AuthenticateResponse(token="t"))
+        elif line.paths[stream_id].endswith(b"/LeaseKeepAlive"):
+            renewer(line, stream_id)
+        else:
+            line.tell(stream_id, m.LeaseGrantResponse(ID=1, TTL=3))
+
+    def serve_until_cut_off(line: Line, stream_id: int) -> None:
+        if not is_cut_off:
+            serve(line, stream_id)
+        elif line.paths[stream_id] != login.PATH:
+            line.fail(stream_id, INVALID_AUTH_TOKEN.code, INVALID_AUTH_TOKEN.message)
+
+    async def write(urls: str) -> None:
+        nonlocal is_cut_off
+        async with CLIENTS[kind](urls, timeout_s=600, username="u", password="p") as client:
+            lost: Awaitable[object]
+            if kind == "asyncio":
+                lost = (await AsyncKeptLease.start(client, 3)).lost.wait()
+            else:
+                lost = asyncio.to_thread(KeptLease(await client.clone(), 3).lost.wait)
+            is_cut_off = True
+            writing = asyncio.ensure_future(client.put("k", "v"))
+            await lost
+            was_renewed = renewer.was_asked.is_set()
+            is_cut_off = False
+            for line in first.lines:
+                with suppress(OSError):
+                    line.hang_up()
+            await asyncio.gather(writing, return_exceptions=True)
+        assert was_renewed
+
+    with StrictServer(serve_until_cut_off) as first, StrictServer(serve) as second:
+        asyncio.run(write(f"{first.url},{second.url}"))
