@@ -502,7 +502,11 @@ class AsyncClient(
             self._set_aside(lane, connection)
         context = self._context() if parse_endpoint(endpoint).is_tls else None
         self._connections[lane] = await AsyncConnection.dial(
-            endpoint, context, timeout_s, self._tls.server_name
+            endpoint,
+            context,
+            timeout_s,
+            self._tls.server_name,
+            self._preference.order_at(endpoint),
         )
 
     def _set_aside(self, lane: _Lane, connection: AsyncConnection) -> None:

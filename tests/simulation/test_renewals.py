@@ -17,6 +17,7 @@ from etcdwire import messages as m
 from etcdwire.errors import TOO_MANY_REQUESTS
 from kvclient import RequestError, Unavailable
 from kvclient.connections.failover import Ask, Attempts, Pause, Preference
+from kvclient.connections.places import Place
 from kvclient.methods.calls import Calls, take_steps
 from kvclient.methods.leases import renew_kept
 from raftkvctl.keys.leases import keep_renewing
@@ -96,6 +97,41 @@ class World(Calls):
             raise Unavailable("no answer")
 
 
+class OneName(World):
+    """Its only endpoint has the addresses of all members, and all of them take connections."""
+
+    def __init__(self, chance: random.Random) -> None:
+        super().__init__(chance)
+        self.preference = Preference(["members"])
+        self.endpoints = self.preference.endpoints
+        self.places: list[Place] = [(0, n) for n in range(chance.choice((3, 5)))]
+        self.cut_off: list[Place] = []
+        self.no_leader_s = chance.choice((0, 2, 7))
+        self._place: Place | None = None
+
+    def _ask(self, step: Ask) -> None:
+        order = self.preference.order_at(step.endpoint)
+        if self._place is None or order.is_left(self._place):
+            self._place = order.arrange(self.places)[0]
+            order.reach(self._place)
+        with order.leave_if_unavailable(self._place):
+            if self._place in self.cut_off:
+                self._wait(self.no_leader_s, step.begin_s)
+                raise Unavailable("etcdserver: no leader")
+            super()._ask(step)
+
+
+def check_one_name(chance: random.Random) -> None:
+    world = OneName(chance)
+    # Each member that is silent takes half of the time that is left.
+    count = len(world.places) // 2 if world.ttl_s > 2 else 1
+
+    def cut_off_others() -> None:
+        world.cut_off = chance.sample(world.places, chance.randint(0, count))
+
+    world.keep(cut_off_others)
+
+
 def check_faults(chance: random.Random) -> None:
     world = World(chance)
     count = len(world.endpoints)
@@ -120,7 +156,7 @@ def check_slow_link(chance: random.Random) -> None:
     world.keep(lambda: None)
 
 
-@pytest.mark.parametrize("check", [check_faults, check_slow_link])
+@pytest.mark.parametrize("check", [check_faults, check_slow_link, check_one_name])
 def test_no_lease_is_lost(check: Callable[[random.Random], None]) -> None:
     failed = {}
     for seed in SEEDS:

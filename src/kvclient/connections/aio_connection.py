@@ -17,11 +17,11 @@ from etcdwire.http.http2_client import STREAM_ID_MAX, ClientSession, ClientStrea
 from kvclient.connections.connection import PING_AFTER_S, PING_TIMEOUT_S, READ_FIRST_S
 from kvclient.connections.endpoints import (
     Address,
-    Place,
     ask_places,
     known_places,
     parse_endpoint,
 )
+from kvclient.connections.places import Place, PlaceOrder
 from kvclient.connections.time_limits import within
 from kvclient.connections.waiting_line import WaitingLine
 from kvclient.coordination import forks
@@ -99,8 +99,10 @@ class AsyncConnection(asyncio.Protocol):
     lock, say) needs the connection.
     """
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, order: PlaceOrder | None = None) -> None:
         self.endpoint = endpoint
+        self._order = order or PlaceOrder()
+        self._place: Place | None = None
         address = parse_endpoint(endpoint)
         self._scheme = address.scheme
         self._authority = address.authority
@@ -125,7 +127,12 @@ class AsyncConnection(asyncio.Protocol):
 
     @classmethod
     async def dial(
-        cls, endpoint: str, context: ssl.SSLContext | None, timeout_s: float, server_name: str = ""
+        cls,
+        endpoint: str,
+        context: ssl.SSLContext | None,
+        timeout_s: float,
+        server_name: str = "",
+        order: PlaceOrder | None = None,
     ) -> AsyncConnection:
         """Connect to one of the host's addresses; see ``endpoints.at_any_place``.
 
@@ -142,8 +149,10 @@ class AsyncConnection(asyncio.Protocol):
             places = await within(timeout_s, _find_places(address))
         except (OSError, asyncio.TimeoutError) as error:
             raise _refused(error, endpoint) from None
+        order = order or PlaceOrder()
+        places = order.arrange(places)
         for left_count in range(len(places), 0, -1):
-            connection = cls(endpoint)
+            connection = cls(endpoint, order)
             share_s = max((until_s - loop.time()) / left_count, 0)
             try:
                 await connection._begin(places[-left_count], share_s, tls)
@@ -181,6 +190,8 @@ class AsyncConnection(asyncio.Protocol):
         problem = self._problem
         if problem is not None:
             raise Unavailable(problem.message, self.endpoint, is_permanent=problem.is_permanent)
+        self._place = place
+        self._order.reach(place)
 
     async def _connect(self, place: Place, tls: dict[str, Any]) -> None:
         family, where = place
@@ -208,6 +219,7 @@ class AsyncConnection(asyncio.Protocol):
             self._problem is None
             and self._silence is None
             and not self._session.is_going_away
+            and not self._order.is_left(self._place)
             and (not self._held_count or self._held_count * 2 < self._session.streams_max)
         )
 
@@ -297,6 +309,8 @@ class AsyncConnection(asyncio.Protocol):
                     raise
                 return await self._first_message(stream, until_s, until_s)
         except asyncio.TimeoutError:
+            if self._answered_at_s < sent_s:  # no other call either
+                self._order.leave(self._place)
             if self._heard_at_s < sent_s:
                 # Later calls reconnect. This one may have been carried out.
                 self._silence = Unavailable("connection lost", self.endpoint, is_ambiguous=True)
@@ -414,7 +428,8 @@ class AsyncConnection(asyncio.Protocol):
                     yield message
                 continue
             if state.is_ended:
-                check_status(state, self.endpoint)
+                with self._order.leave_if_unavailable(self._place):
+                    check_status(state, self.endpoint)
                 return
             if self._loop is not asyncio.get_running_loop():
                 self.disown()

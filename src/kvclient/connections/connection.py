@@ -17,7 +17,8 @@ from typing import Final
 from etcdwire.http import grpc
 from etcdwire.http.frames import ConnectionProtocolError
 from etcdwire.http.http2_client import ClientSession, ClientStream
-from kvclient.connections.endpoints import Place, at_any_place, connect, parse_endpoint
+from kvclient.connections.endpoints import at_any_place, connect, parse_endpoint
+from kvclient.connections.places import Place, PlaceOrder
 from kvclient.coordination import forks
 from kvclient.errors import KvClientError, Unavailable
 from kvclient.methods.answers import (
@@ -58,6 +59,7 @@ class Connection:
         context: Callable[[], ssl.SSLContext],
         timeout_s: float,
         server_name: str = "",
+        order: PlaceOrder | None = None,
     ) -> None:
         """Connect.
 
@@ -68,6 +70,8 @@ class Connection:
         address = parse_endpoint(endpoint)
         self._scheme = address.scheme
         self._authority = address.authority
+        self._order = order or PlaceOrder()
+        self._place: Place | None = None
         self._session = ClientSession()
         self._was_answered = False
         self.used_at_s = time.monotonic()
@@ -82,7 +86,7 @@ class Connection:
         tls = context() if address.is_tls else None  # its mistakes come first
         begin = partial(self._begin, tls, server_name or address.host)
         try:
-            at_any_place(address, timeout_s, begin)
+            at_any_place(address, timeout_s, begin, self._order)
         except OSError as error:
             raise Unavailable(f"cannot connect: {describe_refusal(error)}", endpoint) from None
 
@@ -118,6 +122,8 @@ class Connection:
                 raise Unavailable(text, self.endpoint) from None
         forks.own(self)
         self._await_greeting(until_s)
+        self._place = place
+        self._order.reach(place)
 
     def _await_greeting(self, until_s: float) -> None:
         """Wait for the first words of the server, as gRPC's own clients do.
@@ -145,6 +151,8 @@ class Connection:
         """Whether new calls may be made; after a pause, reads first what the server has sent."""
         if self._process_id != os.getpid():
             # uWSGI forks without running Python's hooks, unless it is configured to.
+            return False
+        if self._order.is_left(self._place):
             return False
         if time.monotonic() - self.used_at_s > IDLE_S and self._socket.fileno() >= 0:
             self._hear_news()
@@ -212,6 +220,8 @@ class Connection:
             for message in self.stream(path, body, timeout_s, metadata, until_s=until_s):
                 messages.append(message)  # noqa: PERF402 - kept if an error follows
         except KvClientError:
+            if not messages and self.is_closed:
+                self._order.leave(self._place)
             if not messages or path != ENDED_BY_ANSWER:
                 raise
         if not messages:
@@ -342,7 +352,8 @@ class Connection:
                     began_s, late_until_s = time.monotonic(), 0.0
                 continue
             if stream.is_ended:
-                check_status(stream, self.endpoint)
+                with self._order.leave_if_unavailable(self._place):
+                    check_status(stream, self.endpoint)
                 return
             if wait_s is None and until_s is None:
                 self._receive(PING_AFTER_S, pings=True)

@@ -16,11 +16,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 from etcdwire.data_classes import frozen
+from kvclient.connections.places import Place, PlaceOrder
 from kvclient.errors import EndpointError, Unavailable
 
 T = TypeVar("T")
-Place = tuple[int, Any]
-"""A family of addresses, and an address of it as sockets take it."""
 
 PORT_DEFAULT: Final = 2379
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:2379"
@@ -147,7 +146,10 @@ def dial(address: Address, timeout_s: float | None) -> socket.socket:
 
 
 def at_any_place(
-    address: Address, timeout_s: float | None, attempt: Callable[[Place, float | None], T]
+    address: Address,
+    timeout_s: float | None,
+    attempt: Callable[[Place, float | None], T],
+    order: PlaceOrder | None = None,
 ) -> T:
     """What an attempt returns at the first of a host's addresses where it succeeds.
 
@@ -158,7 +160,7 @@ def at_any_place(
         OSError, Unavailable: it failed at the last one, or with a mistake of the set-up.
     """
     until_s = None if timeout_s is None else time.monotonic() + timeout_s
-    places = _find_places(address, timeout_s)
+    places = (order or PlaceOrder()).arrange(_find_places(address, timeout_s))
     for left_count in range(len(places), 0, -1):
         share_s = None
         if until_s is not None:

@@ -23,6 +23,7 @@ from dataclasses import replace
 from typing import Final
 
 from etcdwire.data_classes import frozen
+from kvclient.connections.places import PlaceOrder
 from kvclient.errors import RequestError, Unavailable
 
 SAY_LITTLE: Final = ("no answer", "cannot connect")
@@ -49,7 +50,7 @@ def check_limit(timeout_s: float) -> float:
 class Preference:
     """Which endpoint is asked first: what one client learns, its clones know."""
 
-    __slots__ = ("endpoints", "first", "is_proven")
+    __slots__ = ("_orders", "endpoints", "first", "is_proven")
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         """Begin with the first. Raises ValueError when there is none."""
@@ -59,6 +60,7 @@ class Preference:
         self.first = 0
         self.is_proven = False
         """Whether the first one has answered since it is the first."""
+        self._orders = {endpoint: PlaceOrder() for endpoint in self.endpoints}
 
     @property
     def endpoint(self) -> str:
@@ -69,6 +71,10 @@ class Preference:
         """All endpoints, as they are asked."""
         first = self.first
         return [*self.endpoints[first:], *self.endpoints[:first]]
+
+    def order_at(self, endpoint: str) -> PlaceOrder:
+        """Of an endpoint's addresses; nothing is remembered of one that only a call names."""
+        return self._orders.get(endpoint) or PlaceOrder()
 
     def leave(self, endpoint: str) -> None:
         """Begin with the one after ``endpoint`` from now on."""

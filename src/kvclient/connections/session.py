@@ -294,4 +294,5 @@ class Session(Calls):
         return answer
 
     def _dial(self, endpoint: str, timeout_s: float) -> Connection:
-        return Connection(endpoint, self._context, timeout_s, self._tls.server_name)
+        order = self._preference.order_at(endpoint)
+        return Connection(endpoint, self._context, timeout_s, self._tls.server_name, order)

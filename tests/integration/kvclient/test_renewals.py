@@ -10,14 +10,14 @@ import subprocess
 import sys
 import threading
 from collections.abc import Awaitable
-from contextlib import suppress
+from contextlib import aclosing, closing, suppress
 
 import pytest
 
 from etcdwire import messages as m
 from etcdwire import messages_auth as ma
-from etcdwire.errors import INVALID_AUTH_TOKEN, TOO_MANY_REQUESTS
-from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease
+from etcdwire.errors import INVALID_AUTH_TOKEN, NO_LEADER, TOO_MANY_REQUESTS
+from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, Watch
 from kvclient.connections import login
 from raftkvctl.__main__ import run
 from tests.integration.kvclient.stories import CLIENTS
@@ -64,6 +64,61 @@ def test_an_endpoint_that_refuses_is_left(kind: str) -> None:
         else:
             assert run([*KEEP_ALIVE, urls]) == 0
     assert renewer.was_asked.is_set()
+
+
+def name_all(monkeypatch: pytest.MonkeyPatch, *servers: StrictServer) -> str:
+    """An endpoint whose host has the addresses of these servers."""
+    ports = [int(server.url.rpartition(":")[2]) for server in servers]
+    found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port)) for port in ports]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+    return "http://members.example"
+
+
+@pytest.mark.parametrize("says_so", [True, False])
+@pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+def test_a_member_that_is_cut_off_is_left_for_another_of_its_name(
+    kind: str, monkeypatch: pytest.MonkeyPatch, *, says_so: bool
+) -> None:
+    def lose_peers_after_grant(line: Line, stream_id: int) -> None:
+        if line.paths[stream_id].endswith(b"/LeaseGrant"):
+            line.tell(stream_id, m.LeaseGrantResponse(ID=1, TTL=3))
+        elif says_so:
+            line.fail(stream_id, NO_LEADER.code, NO_LEADER.message)
+
+    async def keep() -> None:
+        async with AsyncClient(url) as client:
+            await (await AsyncKeptLease.start(client, 3)).lost.wait()
+
+    renewer = Renewer(0)
+    with StrictServer(lose_peers_after_grant) as cut_off, StrictServer(renewer) as serving:
+        url = name_all(monkeypatch, cut_off, serving)
+        if kind == "blocking":
+            with Client(url) as client, KeptLease(client, 3) as lease:
+                lease.lost.wait()
+        else:
+            asyncio.run(keep())
+    assert renewer.was_asked.is_set()
+
+
+@pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+def test_a_watch_leaves_such_a_member_too(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(line: Line, stream_id: int) -> None:
+        line.fail(stream_id, NO_LEADER.code, NO_LEADER.message)
+
+    def serve(line: Line, stream_id: int) -> None:
+        line.tell(stream_id, m.WatchResponse(m.ResponseHeader(revision=7)))
+
+    async def watch() -> None:
+        async with AsyncClient(url) as client, aclosing(client.watch("k")) as answers:
+            await anext(answers)
+
+    with StrictServer(refuse) as cut_off, StrictServer(serve) as serving:
+        url = name_all(monkeypatch, cut_off, serving)
+        if kind == "blocking":
+            with Client(url) as client, closing(Watch(client, "k").answers()) as answers:
+                next(answers)
+        else:
+            asyncio.run(watch())
 
 
 def test_keep_alive_outlasts_a_refusal(capsys: pytest.CaptureFixture[str]) -> None:
