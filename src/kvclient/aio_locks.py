@@ -270,8 +270,8 @@ class _Candidate:
                     await within(
                         WATCH_S, self._wait_for_deletion(before.key, before.next_revision)
                     )
-            except Unavailable:
-                may_go_on = patience.outlasts_failure(asyncio.get_running_loop().time())
+            except (Unavailable, RequestError) as error:
+                may_go_on = patience.outlasts_failure(error, asyncio.get_running_loop().time())
                 if not may_go_on or self._client.closed_count != closed_count:
                     raise
                 await asyncio.sleep(ROUND_PAUSE_S)

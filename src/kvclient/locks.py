@@ -35,7 +35,7 @@ from kvclient.coordination.recipes import (
     write_guarded,
 )
 from kvclient.coordination.thread_turns import ThreadTurn
-from kvclient.errors import Unavailable
+from kvclient.errors import RequestError, Unavailable
 from kvclient.methods.calls import ask, take_steps
 from kvclient.methods.limited import LimitedCalls
 from kvclient.text import Text, as_bytes
@@ -167,8 +167,10 @@ class _Candidate:
             try:
                 is_first = self._is_first(calls, revision, deadline)
                 patience.answered()
-            except Unavailable:  # also a permanent one: a learner may be all that is up
-                may_go_on = patience.outlasts_failure(time.monotonic()) and not lease.is_lost
+            except (Unavailable, RequestError) as error:
+                may_go_on = (
+                    patience.outlasts_failure(error, time.monotonic()) and not lease.is_lost
+                )
                 if not may_go_on or _is_due(deadline):
                     raise
                 time.sleep(ROUND_PAUSE_S)

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 from etcdwire import messages as m
 from etcdwire.data_classes import frozen, immutable
-from etcdwire.errors import Code
-from kvclient.errors import KvClientError, RequestError
+from etcdwire.errors import TOO_MANY_REQUESTS, Code
+from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.calls import Question, Steps
 
 _RANGE = b"/etcdserverpb.KV/Range"
@@ -119,8 +119,13 @@ class Patience:
         """A look has succeeded."""
         self._until_s = math.inf
 
-    def outlasts_failure(self, now_s: float) -> bool:
-        """A look has failed: whether to go on."""
+    def outlasts_failure(self, error: KvClientError, now_s: float) -> bool:
+        """A look has failed: whether to go on.
+
+        Also after a permanent ``Unavailable``: a learner may be all that is up.
+        """
+        if not isinstance(error, Unavailable) and error.message != TOO_MANY_REQUESTS.message:
+            return False
         self._until_s = min(self._until_s, now_s + self._ttl_s)
         return now_s < self._until_s
 

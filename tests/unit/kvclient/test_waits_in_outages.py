@@ -10,11 +10,22 @@ from typing import Any
 import pytest
 
 from etcdwire import messages as m
-from kvclient import AsyncClient, AsyncLock, Client, Lock, Unavailable, aio_locks
+from etcdwire.errors import TOO_MANY_REQUESTS
+from kvclient import (
+    AsyncClient,
+    AsyncLock,
+    Client,
+    KvClientError,
+    Lock,
+    RequestError,
+    Unavailable,
+    aio_locks,
+)
 
 OUTAGES = [
     Unavailable("cannot connect: connection refused"),
     Unavailable("etcdserver: rpc not supported for learner", is_permanent=True),
+    RequestError(TOO_MANY_REQUESTS.code, TOO_MANY_REQUESTS.message),
 ]
 """The second is what a call reports when a learner is the only endpoint that is up."""
 
@@ -22,7 +33,7 @@ OUTAGES = [
 class Members:
     """They take a candidate's key, fail for a while, and then say that it is the first."""
 
-    def __init__(self, outage: Unavailable) -> None:
+    def __init__(self, outage: KvClientError) -> None:
         self._failures = [outage] * 2
         self._key = b""
 
@@ -41,7 +52,7 @@ class Members:
 
 
 @pytest.mark.parametrize("outage", OUTAGES)
-def test_a_blocking_wait_goes_on(outage: Unavailable) -> None:
+def test_a_blocking_wait_goes_on(outage: KvClientError) -> None:
     members = Members(outage)
 
     class Scripted(Client):
@@ -56,7 +67,7 @@ def test_a_blocking_wait_goes_on(outage: Unavailable) -> None:
 
 
 @pytest.mark.parametrize("outage", OUTAGES)
-def test_a_wait_of_asyncio_goes_on(outage: Unavailable) -> None:
+def test_a_wait_of_asyncio_goes_on(outage: KvClientError) -> None:
     members = Members(outage)
 
     class Scripted(AsyncClient):
