@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -29,7 +30,7 @@ from raftkv.server.chores import OwnWaiter
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
 from raftkv.server.following.course import LargeRevisions
-from raftkv.server.following.proposals import DISK_FULL, LoopHost
+from raftkv.server.following.proposals import DISK_FULL, LoopHost, ask_loop
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import Config
 from raftkv.store.v2.tree import FIRST_INDEX
@@ -164,7 +165,9 @@ class Following:
     def _ask_room(self, *, is_brief: bool = False) -> Room:
         from raftkv.server.following.room import ask_room  # noqa: PLC0415 - see ``tick``
 
-        return ask_room(self._host, lambda: self._host.peers.peer_context, is_brief=is_brief)
+        host = self._host
+        room = ask_room(host, lambda: host.peers.peer_context, is_brief=is_brief)
+        return replace(room, earlier=ask_loop(host, lambda: host.peers.list_below(STANDBYS + 1)))
 
     def _watch_handing_over(self) -> None:
         host = self._host

@@ -75,6 +75,10 @@ DAMAGED: Final = (
     "this standby would take no writes, as the data of a member was found damaged (alarm CORRUPT): "
     "replace that member, then end the alarm"
 )
+MIXED: Final = (
+    "an earlier release stops an etcd in another way, so a change of leaders could leave both clusters "
+    "taking writes, or neither: upgrade {} first"
+)
 COMPARING: Final = "after a break this standby is still comparing its data with the primary's: try again in a while"
 CHANGED: Final = "meanwhile this standby began a new copy, or was promoted by force"
 RAFTKVD_LEFT: Final = "it goes on by itself within 30 seconds, if it has a quorum"
@@ -265,13 +269,15 @@ class Switch(threading.Thread):
             NotAppliedError: the standby does not keep up, has no room, or has taken over.
         """
         self._await_comparison()
-        self._demand_disks()
+        earlier = self._demand_disks().earlier
         self._demand_room()
         self._lookout.look(is_whole=True)
         self._demand_standby()
         status = read_status(self._lookout.source.client)
         if status is None:
             self._demand_primary()
+            if earlier:
+                raise NotAppliedError(MIXED.format(", ".join(earlier)))
         elif status.phase in ("copying", "following"):
             is_mutual = is_successor(list_client_urls(self._host), status.other)
             raise NotAppliedError(MUTUAL if is_mutual else CHAINED.format(status.other))
@@ -322,14 +328,16 @@ class Switch(threading.Thread):
         if part.phase != Phase.PRIMARY:
             raise NotAppliedError(f"the primary is {describe(part)}")
 
-    def _demand_disks(self) -> None:
+    def _demand_disks(self) -> Room:
         """Ask all voters, while the primary takes writes: a silent one would prolong the pause.
 
         Raises:
             NotAppliedError: names those that are full.
         """
-        if full := self._ask_room().full:
-            raise NotAppliedError(DISKS_FULL.format(", ".join(full)))
+        room = self._ask_room()
+        if room.full:
+            raise NotAppliedError(DISKS_FULL.format(", ".join(room.full)))
+        return room
 
     def _draw_level(self) -> None:
         """Wait until this standby is close behind its primary.

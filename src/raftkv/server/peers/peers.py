@@ -246,6 +246,15 @@ class Peers:
         link = self._links.get(member_id)
         return link.url if link is not None else ""
 
+    def list_below(self, level: int) -> tuple[str, ...]:
+        """The names of the members that reported a lower level when they were reached last."""
+        members = self.membership.members
+        return tuple(
+            members[member_id].name or f"{member_id:x}"
+            for member_id, link in self._links.items()
+            if member_id in members and 0 < link.level < level
+        )
+
     def takes_pages(self, member_id: MemberId) -> bool:
         """Whether this member can open our store's files."""
         link = self._links.get(member_id)
