@@ -78,6 +78,7 @@ BOTH_RETIRED: Final = (
     "--follow names the cluster that retired for this one: what is here stays. Give it the URLs of the "
     "cluster that takes writes. Only if there is none, let this one go on with `standby promote --force`"
 )
+NO_WRITES: Final = "the cluster to follow takes no writes itself yet"
 FORMER_PRIMARY: Final = (
     "the cluster that --follow names on this member has retired: what is here stays. Give all members "
     "the URLs of the cluster that took over"
@@ -273,7 +274,7 @@ class Follower(threading.Thread):
         if may_go_back(standing, header) and source.has_retired(status):
             raise NotAppliedError(FORMER_PRIMARY)
         if standing.state.phase == Phase.RETIRED and status and status.phase != "primary":
-            raise NotAppliedError("the cluster to follow takes no writes itself yet")
+            raise NotAppliedError(NO_WRITES)
         if status is not None and leads_in_circle(standing, status, self._endpoints):
             source.client.next_endpoint()
             raise NotAppliedError(CIRCLE)
@@ -284,6 +285,9 @@ class Follower(threading.Thread):
         ):
             has_data = standing.state.phase == Phase.RETIRED
             raise NotAppliedError(BOTH_RETIRED if has_data else DATA_LOST)
+        # A restored cluster has another ID than the one that its etcd stopped for.
+        if standing.state.phase == Phase.RETIRED and source.has_retired(status):
+            raise NotAppliedError(NO_WRITES)
 
     @contextmanager
     def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Iterator[Backlog]:
