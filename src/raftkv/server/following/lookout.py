@@ -64,6 +64,10 @@ MARKED: Final = (
     "`etcdctl alarm disarm`"
 )
 """An etcd has the same alarm during a promotion and after it."""
+PERHAPS_OWN: Final = (
+    f"{MARKED}. Do the same if this is the only standby: then the alarm is its own, from a promotion "
+    "during which its members changed"
+)
 NO_SUCCESSOR: Final = (
     "the primary has retired, and names no successor: follow the cluster that took over; if there is none, "
     "`standby promote --force` lets this one take over"
@@ -405,7 +409,10 @@ class Lookout(threading.Thread):
         if may_end and etcd_stop.end_alarms(client, ours):
             _LOG.warning(GIVEN_UP)
         others = [alarm for alarm in alarms if alarm.kind == etcd_stop.KIND and alarm not in ours]
-        if any(is_stop_mark(stop.member_id) for stop in others):
+        has_tried = may_end and self._host.machine.standby.token
+        if has_tried and any(etcd_stop.is_mark_of_id(one.member_id, cluster_id) for one in others):
+            self._progress.retirement = PERHAPS_OWN
+        elif any(is_stop_mark(stop.member_id) for stop in others):
             self._progress.retirement = MARKED
         else:
             self._progress.retirement = DAMAGED if others and self._is_etcd else ""
