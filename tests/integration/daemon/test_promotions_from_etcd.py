@@ -1,0 +1,113 @@
+"""Promotions from an etcd by a standby whose members differ in their release, change or are restored."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from kvclient.archive.phases import read_part
+from raftkv.server.following.etcd_stop import list_stops
+from raftkvctl.__main__ import run
+from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
+from tests.integration.daemon.test_standby_of_lost_primary import wait_told
+from tests.integration.daemon.test_versions import unpack, upgrade
+from tests.kit.engines import engine
+from tests.kit.servers import Cluster
+from tests.kit.switchboard import Switchboard
+from tests.kit.waiting import wait_for
+
+RAISES_STOP = re.compile(rb"\x08\x01\x10.{9}\x18\x02", re.DOTALL)
+"""The request that raises CORRUPT with a standby's mark."""
+
+
+@pytest.fixture(params=[engine("etcd")])
+def primary(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(request.param, tmp_path) as cluster:
+        with cluster.client() as client:
+            client.put("a", "old")
+        yield cluster
+
+
+def test_no_etcd_is_stopped_in_the_middle_of_an_upgrade(
+    primary: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A released leader ends no alarm that another one left, and a late end would undo its own stop."""
+    standby = standby_of(primary, tmp_path / "standby", 2)
+    standby.sources = unpack("daemon-47ef7f0.tar.xz", tmp_path / "released")
+    with standby, standby.client() as client, primary.client() as source:
+        first, second = standby.members
+        wait_equal(client, source)
+        upgrade(standby, first)
+        standby.lead(first)
+        with standby.client([first.client_url]) as there:
+            wait_for(lambda: read_part(there).source_revision, 20, "it follows")
+        for flags in (["--dry-run"], []):
+            assert standby_command(standby, "promote", *flags) == 1
+            assert f"upgrade {second.name} first" in capsys.readouterr().err
+        source.put("a", "later")
+        upgrade(standby, second)
+        standby.lead(first)
+        wait_for(lambda: not standby_command(standby, "promote"), 30, "it takes over")
+        assert client.get("a") == b"later"
+
+
+def test_a_restored_cluster_that_retires_does_not_copy_its_stopped_etcd(
+    primary: Cluster, tmp_path: Path
+) -> None:
+    """It has another ID than the one in the alarm."""
+    snapshot = str(tmp_path / "snapshot.db")
+    with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
+        (member,) = standby.members
+        with primary.client() as source:
+            wait_equal(client, source)
+        assert standby_command(standby, "promote") == 0
+        client.put("a", "new")
+        assert run(["--endpoints", member.client_url, "snapshot", "save", snapshot]) == 0
+        standby.kill()
+        client.close()
+        shutil.rmtree(standby.directory / member.name)
+        assert run([
+            "snapshot", "restore", snapshot, f"--data-dir={standby.directory / member.name}",
+            f"--name={member.name}", f"--initial-cluster={member.name}={member.peer_url}",
+            f"--initial-advertise-peer-urls={member.peer_url}",
+        ]) == 0  # fmt: skip
+        standby.start_members()
+        assert standby_command(standby, "retire") == 0
+        wait_told(client, "takes no writes itself")
+        assert standby_command(standby, "promote", "--force") == 0
+        assert client.get("a") == b"new"
+
+
+def test_a_standby_whose_members_changed_says_that_the_alarm_may_be_its_own(
+    primary: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "standby").mkdir()
+    with (
+        Switchboard(primary.endpoints[0]) as board,
+        Cluster("raftkv", tmp_path / "standby", 3, ("--follow", board.url)) as standby,
+        standby.client(standby.endpoints[:2]) as client,
+        primary.client() as source,
+        ThreadPoolExecutor() as pool,
+    ):
+        leader = standby.members[-1]
+        wait_equal(client, source)
+        standby.wait_published()
+        standby.lead(leader)
+        wait_for(lambda: not standby_command(standby, "promote", "--dry-run"), 60, "it may")
+        board.hold(lambda sent: RAISES_STOP.search(sent) is not None)
+        asked = pool.submit(standby_command, standby, "promote")
+        wait_for(lambda: list_stops(source), 20, "the primary has stopped")
+        client.member_remove(next(m.member_id for m in client.member_list() if m.name == "m2"))
+        leader.kill()
+        assert asked.result() == 1
+        board.release()
+        standby.lead(standby.members[0])
+        with standby.client(standby.endpoints[:1]) as there:
+            wait_told(there, "the alarm is its own")
+        source.alarm_disarm()
+        wait_for(lambda: not standby_command(standby, "promote"), 30, "it takes over")
