@@ -268,8 +268,8 @@ class Cluster:
                 leader = there.status().leader_id
                 if leader and leader != own_id:
                     known = there.member_list()
-                    urls = next(one.client_urls for one in known if one.member_id == leader)
-                    if urls:  # it says where it serves shortly after its start
+                    urls = next((one.client_urls for one in known if one.member_id == leader), ())
+                    if urls:  # it says so shortly after its start; or it was removed
                         with self.client(urls) as client:
                             try:
                                 client.move_leader(own_id)
