@@ -50,6 +50,7 @@ class Member(Cluster):
         super().__init__(standby.truth.cluster_id, standby.scheduler.chance)
         self.member_id, self.leader_id, self.term = MemberId(member_id), NO_MEMBER, Term(0)
         self.config = CONFIG
+        self.peers = SimpleNamespace(list_below=lambda _: ())
         self.loop = SimpleNamespace(call_soon_threadsafe=self._run_on_loop)
         self.part = Following(cast(Any, self), standby.scheduler.monotonic)
         self.tasks: list[Task] = []

@@ -15,7 +15,8 @@ level members
 2     new voters wait as learners; the chain covers users, leases and alarms; scrubs;
       v2 sets that refresh keep the value
 3     a cluster may follow another one (``standby``)
-4     the leader tells members what time it is; whether it may is settled by its connections
+4     the leader tells members what time it is; whether it may is settled by its connections;
+      a standby stops an etcd by the alarm CORRUPT, and ends what a former leader has left
 ===== ===================================================================================
 """
 
@@ -38,6 +39,7 @@ SCRUBS: Final = 2
 REFRESH_BY_SET: Final = 2
 STANDBYS: Final = 3
 LEADER_TIMES: Final = 4
+MARKED_STOPS: Final = 4
 
 
 def check_level(level: int, understood: int) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -14,7 +13,7 @@ from raftkv.api.host import FollowingProgress
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.standby import NOT_HERE
 from raftkv.api.v3.watch import WatchStream
-from raftkv.replica.members.levels import STANDBYS
+from raftkv.replica.members.levels import MARKED_STOPS, STANDBYS
 from raftkv.replica.state.standby import (
     COPY_INCOMPLETE,
     HOLDS_DATA,
@@ -30,7 +29,7 @@ from raftkv.server.chores import OwnWaiter
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
 from raftkv.server.following.course import LargeRevisions
-from raftkv.server.following.proposals import DISK_FULL, LoopHost, ask_loop
+from raftkv.server.following.proposals import DISK_FULL, LoopHost
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import Config
 from raftkv.store.v2.tree import FIRST_INDEX
@@ -158,16 +157,20 @@ class Following:
         spool = data_dir.paths(self._host.config)[0] / f"{SPOOL_PREFIX}switch"
         lookout = Lookout(self._host, settings, spool, progress)
         self._switch = Switch(
-            self._host, lookout, progress, done, ask_room=self._ask_room, is_rehearsal=is_rehearsal
+            self._host,
+            lookout,
+            progress,
+            done,
+            ask_room=self._ask_room,
+            outdated=self._host.peers.list_below(MARKED_STOPS),
+            is_rehearsal=is_rehearsal,
         )
         self._switch.start()
 
     def _ask_room(self, *, is_brief: bool = False) -> Room:
         from raftkv.server.following.room import ask_room  # noqa: PLC0415 - see ``tick``
 
-        host = self._host
-        room = ask_room(host, lambda: host.peers.peer_context, is_brief=is_brief)
-        return replace(room, earlier=ask_loop(host, lambda: host.peers.list_below(STANDBYS + 1)))
+        return ask_room(self._host, lambda: self._host.peers.peer_context, is_brief=is_brief)
 
     def _watch_handing_over(self) -> None:
         host = self._host

@@ -26,8 +26,6 @@ class Room:
     """The names of those whose disk is full."""
     has_quorum: bool = True
     """Whether a majority has answered, and has room."""
-    earlier: tuple[str, ...] = ()
-    """The names of the members that stop an etcd as the first release with standbys did."""
 
 
 def ask_room(

@@ -10,7 +10,7 @@ import contextlib
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -118,15 +118,20 @@ class Switch(threading.Thread):
         done: Callable[[ApiError | float], None],
         *,
         ask_room: Callable[[], Room],
+        outdated: Sequence[str] = (),
         is_rehearsal: bool = False,
     ) -> None:
-        """``done`` is called on the loop; see ``api.host.Host.switch_over``."""
+        """``done`` is called on the loop; see ``api.host.Host.switch_over``.
+
+        ``outdated``: the names of the members whose release knows no marks of alarms.
+        """
         super().__init__(name="raftkv-switch", daemon=True)
         self._host = host
         self._lookout = lookout
         self._progress = progress
         self._done = done
         self._ask_room = ask_room
+        self._outdated = outdated
         self._is_rehearsal = is_rehearsal
         self._way_out = ""
         """How the primary takes writes again; empty unless this attempt may have stopped it."""
@@ -269,15 +274,15 @@ class Switch(threading.Thread):
             NotAppliedError: the standby does not keep up, has no room, or has taken over.
         """
         self._await_comparison()
-        earlier = self._demand_disks().earlier
+        self._demand_disks()
         self._demand_room()
         self._lookout.look(is_whole=True)
         self._demand_standby()
         status = read_status(self._lookout.source.client)
         if status is None:
             self._demand_primary()
-            if earlier:
-                raise NotAppliedError(MIXED.format(", ".join(earlier)))
+            if self._outdated:
+                raise NotAppliedError(MIXED.format(", ".join(self._outdated)))
         elif status.phase in ("copying", "following"):
             is_mutual = is_successor(list_client_urls(self._host), status.other)
             raise NotAppliedError(MUTUAL if is_mutual else CHAINED.format(status.other))
@@ -328,16 +333,14 @@ class Switch(threading.Thread):
         if part.phase != Phase.PRIMARY:
             raise NotAppliedError(f"the primary is {describe(part)}")
 
-    def _demand_disks(self) -> Room:
+    def _demand_disks(self) -> None:
         """Ask all voters, while the primary takes writes: a silent one would prolong the pause.
 
         Raises:
             NotAppliedError: names those that are full.
         """
-        room = self._ask_room()
-        if room.full:
-            raise NotAppliedError(DISKS_FULL.format(", ".join(room.full)))
-        return room
+        if full := self._ask_room().full:
+            raise NotAppliedError(DISKS_FULL.format(", ".join(full)))
 
     def _draw_level(self) -> None:
         """Wait until this standby is close behind its primary.
