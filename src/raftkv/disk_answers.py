@@ -26,6 +26,14 @@ def says_full(error: OSError) -> bool:
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
+def is_at(descriptor: int, path: Path) -> bool:
+    """Whether a path still leads to an open file: a restore may have made another one there."""
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except OSError:
+        return False
+
+
 def sync(descriptor: int) -> None:
     """Make a file, or the names in a directory, durable.
 

@@ -21,7 +21,7 @@ from raftkv.backend import schema
 from raftkv.backend.directory import DATA, prepare, release
 from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
 from raftkv.backend.schema import Table
-from raftkv.disk_answers import RESERVE_BYTES, has_room, says_full
+from raftkv.disk_answers import RESERVE_BYTES, has_room, is_at, says_full
 
 MAP_BYTES: Final = 256 << 30
 """Address space, not memory: LMDB never grows past the quota that the store enforces."""
@@ -268,10 +268,7 @@ class Environment:
 
     def is_in_place(self) -> bool:
         """Whether its directory still has the data file that is written."""
-        try:
-            return os.path.samestat(os.fstat(self._witness), (self.directory / DATA).stat())
-        except OSError:
-            return False
+        return is_at(self._witness, self.directory / DATA)
 
     def used_bytes(self) -> int:
         """Bytes of pages in use by what is replicated: what deletion and compaction give back.

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Protocol
 
 from etcdwire.data_classes import changeable, frozen
-from raftkv.disk_answers import says_full
+from raftkv.disk_answers import is_at, says_full
 from raftkv.log import limits
 from raftkv.log.errors import Corruption, LogInUse, NoSpaceError, StorageError
 from raftkv.log.kept import KeptSegments
@@ -298,6 +298,7 @@ class Wal:
         else:
             kept.trim_to(needed_after)
         while len(first) > 1 and first[1][1] <= index:
+            self._check_in_place()
             number, before = first.pop(0)
             path = self._directory / segment_name(number)
             if needed_after is None:
@@ -361,6 +362,7 @@ class Wal:
         """
         if self._writer.synced < self._offset:
             self.sync()
+        self._check_in_place()
         previous = self._descriptor
         for size_bytes in (self._segment_bytes, *_SMALL_SEGMENTS_BYTES):
             try:
@@ -394,6 +396,12 @@ class Wal:
             raise StorageError(f"{self._directory}: unusable since: {self._failed}")
         if self._descriptor < 0:
             raise StorageError(f"{self._directory}: closed")
+
+    def _check_in_place(self) -> None:
+        """Before a name is made or deleted: after a move the path may lead to another member's log."""
+        if not is_at(self._descriptor, self._directory / segment_name(self._number)):
+            self._failed = "the log was moved or replaced while the member runs"
+            raise StorageError(f"{self._directory}: {self._failed}")
 
     def _fail(self, action: str, error: OSError) -> None:
         self._failed = f"{action} failed: {error}"

@@ -19,6 +19,7 @@ from etcdwire.errors import ApiError, Code, UnavailableError
 from raftkv.api.measures.figures import Histogram
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, View
+from raftkv.backend.errors import StorageError
 from raftkv.backend.index_building import prepare_index
 from raftkv.server.disks.clean_stop import note_clean_stop
 from raftkv.server.disks.data_dir import StoreView, exchange_stores
@@ -156,7 +157,12 @@ class StoreFiles:
         3. The new files are opened, with a thread of their own. That makes the names durable; then
            the former files go.
         4. Readers of the former files, and the requester of a copy, are notified.
+
+        Raises:
+            StorageError: the present store is not in its place; what is there has not been changed.
         """
+        if not self.is_in_place():
+            raise StorageError(f"{self.member}: {MOVED}")
         if directory != self._copy:
             self.thread.abandon_twin()
         self.view.view.close()

@@ -484,3 +484,33 @@ def test_no_space_at_a_sync_is_the_end_of_a_log(
     with pytest.raises(StorageError, match="unusable since"):
         wal.write([persist(entry(3))])
     wal.close()
+
+
+@pytest.mark.parametrize("trims", [False, True])
+@pytest.mark.parametrize("moved_at", range(1, 200, 23))
+def test_a_log_in_the_place_of_a_moved_one_is_left_alone(
+    tmp_path: Path, moved_at: int, *, trims: bool
+) -> None:
+    place, moved = tmp_path / "wal", tmp_path / "moved"
+    wal = Wal.create(place, METADATA, segment_bytes=SEGMENT_BYTES)
+    for index in range(1, moved_at + 1):
+        wal.write([persist(entry(index))])
+    place.rename(moved)
+    make(place, persist(entry(1, term=9)))
+    restored = {path: path.read_bytes() for path in place.iterdir()}
+    synced = moved_at
+
+    def go_on() -> None:
+        nonlocal synced
+        for index in range(moved_at + 1, moved_at + 200):
+            wal.write([persist(entry(index))])
+            wal.sync()
+            synced = index
+            if trims:
+                wal.trim_to(index - 1, 1)
+
+    with pytest.raises(StorageError, match="was moved or replaced"):
+        go_on()
+    wal.close()
+    assert {path: path.read_bytes() for path in place.iterdir()} == restored
+    assert entry(synced) in read(moved).entries

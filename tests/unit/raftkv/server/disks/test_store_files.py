@@ -21,7 +21,7 @@ from raftkv.api.measures.figures import Histogram
 from raftkv.backend import environment as backend
 from raftkv.backend import limits as backend_limits
 from raftkv.backend.environment import Environment
-from raftkv.backend.errors import NoSpaceError
+from raftkv.backend.errors import NoSpaceError, StorageError
 from raftkv.backend.index_building import prepare_index
 from raftkv.backend.schema import Table
 from raftkv.replica.codecs.commands import CommandKind
@@ -203,7 +203,11 @@ def test_a_store_that_was_restored_in_the_place_of_ours_is_left_alone(member: Pa
         with pytest.raises(WriterError, match="was moved or replaced"):
             await snapshots.write("spool", member / "snapshot")
         assert "was moved or replaced" in str(await owner.defragment())
+        make_store(member / "store.next", b"of the leader").close()
+        with pytest.raises(StorageError, match="was moved or replaced"):
+            owner.files.replace(member / "store.next")
         owner.close()
+        assert b"restored" in (member / "store/data.mdb").read_bytes()
 
     asyncio.run(run())
 
