@@ -37,3 +37,19 @@ def small_disk(place: Path, kind: str = "ext4", size_mib: int = 0) -> Iterator[P
     finally:
         subprocess.run(["umount", str(place)], check=True, timeout=30)
         image.unlink()
+
+
+@contextlib.contextmanager
+def as_lower_layer(place: Path) -> Iterator[None]:
+    """Cover a directory with overlayfs, as a container does with those of its image."""
+    upper, work = place.with_suffix(".upper"), place.with_suffix(".work")
+    for directory in (upper, work):
+        directory.mkdir()
+    options = f"lowerdir={place},upperdir={upper},workdir={work}"
+    mount = ["mount", "-t", "overlay", "-o", options, "overlay", str(place)]
+    if os.geteuid() != 0 or subprocess.run(mount, check=False, timeout=30).returncode:
+        pytest.skip("overlayfs needs root, and another file system below it")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", str(place)], check=True, timeout=30)

@@ -73,7 +73,15 @@ def remove(directory: Path) -> None:
     """Remove an environment that no process has open, if it exists."""
     with contextlib.suppress(OSError):
         release(_place_in_memory((directory / DATA).stat()))
+    with contextlib.suppress(OSError):
+        if directory.is_symlink():  # what it leads to is an operator's
+            directory.unlink()
     shutil.rmtree(directory, ignore_errors=True)
+
+
+def forget_lock(opened: Path) -> None:
+    """Leave the lock file to the processes that have it open: the next one makes another."""
+    (opened / _LOCK).unlink(missing_ok=True)
 
 
 def file_system_of(directory: Path) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pwd
 import subprocess
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvclient import Client
-from tests.kit.disks import FILE_SYSTEMS, small_disk
+from tests.kit.disks import FILE_SYSTEMS, as_lower_layer, small_disk
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
 
@@ -85,6 +86,67 @@ def test_a_snapshot_of_a_btrfs_subvolume_is_a_copy_like_others(tmp_path: Path) -
             ]
             subprocess.run(taken, check=True)
             check_independent(cluster, client, disk / "copy/m0", acknowledged)
+
+
+def send_snapshot(cluster: Cluster, acknowledged: dict[str, str]) -> None:
+    """The first member is away until the leader's log no longer has what it lacks."""
+    member, leader, _ = cluster.members
+    installed = member.log.read_text().count("installed snapshot")
+    cluster.lead(leader)
+    member.kill()
+    with cluster.client([leader.client_url]) as client:
+        lacks = client.status().raft_applied_index + 1
+
+        def is_trimmed() -> bool:
+            put_all(client, f"{len(acknowledged)}-", acknowledged)
+            return leader.read_metric("raftkv_log_start_index") >= lacks
+
+        wait_for(is_trimmed, 60, "the log is trimmed")
+    cluster.lead_anew(leader)
+    member.start()
+    wait_for(
+        lambda: member.log.read_text().count("installed snapshot") > installed,
+        20,
+        "it installs a snapshot",
+    )
+
+
+@pytest.mark.parametrize(
+    ("layout", "first"),
+    [
+        ("overlay", "defragmentation"),
+        ("overlay", "snapshot"),
+        (".", "defragmentation"),
+        ("member/store", "defragmentation"),
+    ],
+)
+def test_other_stores_take_over_in_a_lower_layer_and_behind_links(
+    tmp_path: Path, layout: str, first: str
+) -> None:
+    flags = ["--snapshot-count=1000"]
+    with contextlib.ExitStack() as stack, Cluster("raftkv", tmp_path, 3, flags) as cluster:
+        member = cluster.members[0]
+        member.stop()
+        if layout == "overlay":
+            stack.enter_context(as_lower_layer(tmp_path / "m0"))
+        else:
+            link = tmp_path / "m0" / layout
+            link.symlink_to(link.rename(tmp_path / "elsewhere"))
+        member.start()
+        cluster.wait_healthy()
+        acknowledged: dict[str, str] = {}
+        for step in (first, "defragmentation", "restart", "snapshot"):
+            if step == "snapshot":
+                send_snapshot(cluster, acknowledged)
+            elif step == "restart":
+                member.kill()
+                member.start()
+            cluster.wait_healthy()
+            with cluster.client([member.client_url]) as client:
+                if step == "defragmentation":
+                    client.defragment()
+                found = {key.decode(): value.decode() for key, value in client.get_prefix("")}
+            assert found == acknowledged, step
 
 
 OPEN_AS_OWNER = """

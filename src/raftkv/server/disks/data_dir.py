@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import errno
 import filecmp
 import os
 import shutil
@@ -22,7 +23,7 @@ from etcdwire.data_classes import changeable
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import V2Auth
 from raftkv.backend import schema
-from raftkv.backend.directory import remove
+from raftkv.backend.directory import DATA, forget_lock, remove
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.index_building import prepare_index
@@ -206,11 +207,23 @@ def _explain_former_log(config: Config) -> ConfigError:
 def exchange_stores(member: Path, new: Path) -> None:
     """Put another store in the place of ``store``, which becomes ``store.old``; durable once the
     directory is synced.
+
+    Overlayfs renames no directory of a lower layer, such as one that came with a container's image.
+    There the data file alone is replaced, and the former one goes when it is closed.
     """
     old, store = member / "store.old", member / "store"
     remove(old)
-    store.rename(old)
-    new.rename(store)
+    try:
+        store.rename(old)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        (new / DATA).replace(store / DATA)
+        forget_lock(store)
+        sync_directory(store)
+        remove(new)
+    else:
+        new.rename(store)
 
 
 def make_private(config: Config) -> None:
