@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import lmdb
 
 from raftkv.backend import schema
-from raftkv.backend.directory import DATA, prepare, release
+from raftkv.backend.directory import DATA, forget_lock, prepare, release
 from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
 from raftkv.backend.schema import Table
 from raftkv.disk_answers import RESERVE_BYTES, has_room, is_at, says_full
@@ -62,17 +62,12 @@ class Environment:
         self._was_short = False
         """Whether a write came short since the last commit, although there was room when asked."""
         try:
-            self._opened = prepare(directory, readonly=readonly)
-            self._env = lmdb.open(
-                os.fspath(self._opened),
-                map_size=MAP_BYTES,
-                max_dbs=len(Table),
-                max_readers=READERS_MAX,
-                metasync=False,
-                readahead=readahead or readonly,  # who only reads, reads all
-                readonly=readonly,
-                mode=0o600,
-            )
+            self._open(readonly=readonly, readahead=readahead)
+            if self._is_lock_outdated():
+                self._env.close()
+                if not readonly:
+                    forget_lock(self._opened)
+                self._open(readonly=readonly, readahead=readahead, lock=not readonly)
             if not readonly:
                 self._witness = os.open(directory / DATA, os.O_RDONLY | os.O_CLOEXEC)
             self._tables = {Table.META: self._env.open_db(b"meta", create=not readonly)}
@@ -84,6 +79,30 @@ class Environment:
         except StorageError:
             self._close_witness()
             raise
+
+    def _open(self, *, readonly: bool, readahead: bool, lock: bool = True) -> None:
+        self._opened = prepare(self.directory, readonly=readonly)
+        self._env = lmdb.open(
+            os.fspath(self._opened),
+            map_size=MAP_BYTES,
+            max_dbs=len(Table),
+            max_readers=READERS_MAX,
+            metasync=False,
+            readahead=readahead or readonly,  # who only reads, reads all
+            readonly=readonly,
+            lock=lock,
+            mode=0o600,
+        )
+
+    def _is_lock_outdated(self) -> bool:
+        """Whether the lock file's count of commits is not the data file's.
+
+        A reader makes such a file after the writer's was removed, and LMDB believes it: another reader
+        may then begin one commit back, and a writer lose one.
+        """
+        before = self._env.info()["last_txnid"]
+        with self._env.begin() as txn:
+            return not before <= txn.id() <= self._env.info()["last_txnid"]
 
     def _open_tables(self, *, create: bool) -> None:
         """An older format has fewer tables; a directory that is only read stays so."""
@@ -312,8 +331,9 @@ class Environment:
         if self._env.info()["last_txnid"] == transaction_id:
             return
         with self._env.begin() as txn:
-            if txn.id() <= transaction_id or _NO_LOCK_FILE in self._env.readers():
-                raise OverwrittenError(f"{self.directory} was written while it was read")
+            is_unseen = txn.id() <= transaction_id or _NO_LOCK_FILE in self._env.readers()
+        if is_unseen or self._is_lock_outdated():
+            raise OverwrittenError(f"{self.directory} was written while it was read")
 
     def copy_into(self, descriptor: int) -> None:
         """As ``copy_to``, into an open file or pipe.

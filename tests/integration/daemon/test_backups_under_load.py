@@ -23,6 +23,7 @@ from raftkv.snapshot import etcd_form
 from raftkv.snapshot.source import database_bytes
 from raftkvctl.offline.backup import ATTEMPTS, Place, copy_member
 from raftkvctl.options import UsageError
+from tests.kit.readers import reading
 from tests.kit.servers import PATIENT_S, SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
@@ -139,26 +140,39 @@ def put_some(client: Client, keys: list[bytes], count: int) -> None:
         client.put(keys[-1], bytes(1500))
 
 
+def remove_lock_file(member: Process) -> None:
+    assert member.process is not None
+    for file in list_files(member.process.pid):
+        if file.name == "lock.mdb":
+            file.unlink()
+
+
 @pytest.mark.parametrize("seed", range(2))
 def test_snapshots_are_of_one_revision_whatever_came_before(tmp_path: Path, seed: int) -> None:
     steps = ["nothing", "the lock file is removed", "defragmentation", "restart"] * 2
+    steps += ["a reader makes another"] * 3
     random.Random(seed).shuffle(steps)
     keys: list[bytes] = []
-    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+    with (
+        Cluster("raftkv", tmp_path) as cluster,
+        cluster.client() as client,
+        contextlib.ExitStack() as readers,
+    ):
         (member,) = cluster.members
         put_some(client, keys, 2000)
         for step in steps:
-            assert member.process is not None
             if step == "the lock file is removed":
-                for file in list_files(member.process.pid):
-                    if file.name == "lock.mdb":
-                        file.unlink()
+                remove_lock_file(member)
+            elif step == "a reader makes another":
+                remove_lock_file(member)
+                readers.enter_context(reading(tmp_path / "m0/member/store"))
             elif step == "defragmentation":
                 client.defragment()
             elif step == "restart":
                 member.kill()
                 cluster.start_members()
                 client.get("0")  # on a new connection
+            put_some(client, keys, 1)  # only the last commit has it
             acknowledged, target = keys[:], tmp_path / "snapshot.db"
             save_slowly(member, client, target, keys)
             with Database(target, database_bytes(target)) as database:

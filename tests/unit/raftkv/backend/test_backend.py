@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import cast
 
@@ -13,6 +14,7 @@ from raftkv.backend.environment import Environment
 from raftkv.backend.errors import CorruptionError, NoSpaceError, StorageError
 from raftkv.backend.schema import Table
 from raftkv.backend.stream import export_chunks, import_file, read_rows
+from tests.kit.readers import reading
 
 
 def filled(directory: Path, count: int = 50) -> Environment:
@@ -131,3 +133,28 @@ def test_a_disk_that_was_full_for_a_moment_is_not_taken_for_a_broken_one(tmp_pat
         fail()
     assert not isinstance(broken.value, NoSpaceError)
     environment.close()
+
+
+@pytest.mark.parametrize("commits", range(1, 5))
+def test_a_lock_file_that_a_reader_has_made_hides_no_commit(tmp_path: Path, commits: int) -> None:
+    def write(environment: Environment, number: int) -> None:
+        environment.write_rows([(Table.META, b"number", schema.encode_number(number))])
+        environment.commit()
+
+    def read(*, readonly: bool) -> int:
+        with closing(Environment(tmp_path, readonly=readonly)) as opened:
+            with closing(opened.view()) as view:
+                number = view.number(b"number")
+            if not readonly:
+                write(opened, number + 1)
+            return number
+
+    member = Environment(tmp_path)
+    (member._opened / "lock.mdb").unlink()
+    with reading(tmp_path):
+        for number in range(1, commits + 1):
+            write(member, number)
+        member.close()
+        assert read(readonly=True) == commits
+        assert read(readonly=False) == commits
+    assert read(readonly=False) == commits + 1
