@@ -114,8 +114,8 @@ class StoreFiles:
 
     def committed(self) -> None:
         """A transaction ended: see it, and let the next ones use the pages that nobody reads."""
+        self._environment.clear_dead_readers()  # first: they may have all places in the lock file
         self.view.view.renew()
-        self._environment.clear_dead_readers()
         self.used_bytes = self._environment.used_bytes()
 
     def _drop_obsolete(self) -> None:

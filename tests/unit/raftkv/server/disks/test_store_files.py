@@ -514,3 +514,27 @@ def test_all_that_waits_for_the_disk_counts(
     assert thread.is_overloaded
     thread.close()
     environment.close()
+
+
+TAKE_ALL_PLACES = """
+import contextlib, lmdb, os, pathlib, sys
+from raftkv.backend.environment import Environment
+environment, views = Environment(pathlib.Path(sys.argv[1]), readonly=True), []
+with contextlib.suppress(lmdb.ReadersFullError):
+    while True:
+        views.append(environment.view())
+os._exit(0)
+"""
+
+
+def test_killed_readers_leave_the_member_a_place_in_the_lock_file(member: Path) -> None:
+    async def run() -> None:
+        owner = Owner(member)
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", TAKE_ALL_PLACES, member / "store", env={"PYTHONPATH": SOURCES}
+        )
+        assert await process.wait() == 0
+        owner.files.committed()
+        owner.close()
+
+    asyncio.run(run())
