@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import time
 from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
 from pathlib import Path
@@ -33,6 +34,8 @@ _SHORT_WRITE: Final = os.strerror(errno.EIO)
 """LMDB's word for it."""
 _NO_LOCK_FILE: Final = "(no reader locks)"
 """LMDB's list of readers then."""
+_COMMIT_GAP_S: Final = 0.05
+"""A commit is in the data file a moment before it is in the lock file."""
 
 if TYPE_CHECKING:
     from lmdb import _Database  # a name of the stub only
@@ -100,9 +103,15 @@ class Environment:
         A reader makes such a file after the writer's was removed, and LMDB believes it: another reader
         may then begin one commit back, and a writer lose one.
         """
+        if self._is_lock_current():
+            return False
+        time.sleep(_COMMIT_GAP_S)
+        return not self._is_lock_current()
+
+    def _is_lock_current(self) -> bool:
         before = self._env.info()["last_txnid"]
         with self._env.begin() as txn:
-            return not before <= txn.id() <= self._env.info()["last_txnid"]
+            return before <= txn.id() <= self._env.info()["last_txnid"]
 
     def _open_tables(self, *, create: bool) -> None:
         """An older format has fewer tables; a directory that is only read stays so."""
