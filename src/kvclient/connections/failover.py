@@ -76,6 +76,10 @@ class Preference:
         """Of an endpoint's addresses; nothing is remembered of one that only a call names."""
         return self._orders.get(endpoint) or PlaceOrder()
 
+    def share_orders(self, other: Preference) -> None:
+        """Use the other one's orders of addresses from now on."""
+        self._orders = {endpoint: other.order_at(endpoint) for endpoint in self.endpoints}
+
     def leave(self, endpoint: str) -> None:
         """Begin with the one after ``endpoint`` from now on."""
         self.first = (self.endpoints.index(endpoint) + 1) % len(self.endpoints)

@@ -174,6 +174,10 @@ class Session(Calls):
         """Prefer the next endpoint from now on: after the preferred one, or after this one."""
         self._preference.leave(after or self._preference.endpoint)
 
+    def share_addresses(self, other: Session) -> None:
+        """Where a host name has several addresses, leave the same ones as another client does."""
+        self._preference.share_orders(other._preference)
+
     @property
     def share_s(self) -> float:
         """The time limit for one endpoint, which leaves time to retry at the others."""

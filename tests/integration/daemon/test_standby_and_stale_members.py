@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,8 @@ import pytest
 from kvclient import Client, Unavailable
 from kvclient.archive.phases import read_part
 from raftkv.replica.members.levels import STANDBYS
+from raftkv.server.following.source import Source
+from raftkv.server.settings.following import FollowSettings
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import (
     copies_of,
@@ -204,3 +207,24 @@ def test_a_member_that_missed_the_copy_sends_no_write_to_the_old_primary(tmp_pat
         promote(standby, first)
         with standby.client(standby.endpoints[::-1]) as client:
             assert client.delete("a")
+
+
+def test_changes_do_not_wait_for_a_stale_member_that_shares_its_host_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They come over a connection of their own, as snapshots do."""
+    with RelayedCluster("raftkv", tmp_path) as primary:
+        with primary.client() as client:
+            revision = client.put("a", "1")
+        strand_last(primary)
+        ports = [int(url.rpartition(":")[2]) for url in reversed(primary.endpoints)]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", one)) for one in ports]
+        with monkeypatch.context() as patch:
+            patch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+            source = Source(FollowSettings(("http://members.example",)))
+            with source.client:
+                with suppress(Unavailable):  # the stale member may take all of the call's time
+                    source.read_header()
+                pinned = source.pin(source.read_header())
+            with pinned.client, closing(pinned.watch(revision)) as changes:
+                assert next(changes)

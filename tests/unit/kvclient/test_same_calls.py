@@ -39,7 +39,7 @@ from tests.kit.strict_server import Line, StrictServer
 
 FOR_WATCHES_AND_LOCKS = {
     "clone", "dial", "dial_any", "doubt_login", "log_in_again", "metadata", "needs_login",
-    "next_endpoint", "prefer_reachable", "share_s",
+    "next_endpoint", "prefer_reachable", "share_addresses", "share_s",
 }  # fmt: skip
 """What the blocking client's threads need."""
 

@@ -126,7 +126,9 @@ class Source:
 
     def pin(self, seen: m.ResponseHeader) -> Source:
         """Another one, for the member that has just answered with this header."""
-        return Source(replace(self._settings, endpoints=(self.client.preferred_endpoint,)), seen)
+        pinned = Source(replace(self._settings, endpoints=(self.client.preferred_endpoint,)), seen)
+        pinned.client.share_addresses(self.client)
+        return pinned
 
     def _dial(self) -> Connection:
         """A connection to the cluster that was seen. Each new one may lead to another cluster, to one
