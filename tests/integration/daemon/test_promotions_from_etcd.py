@@ -17,7 +17,7 @@ from tests.integration.daemon.test_standby import standby_command, standby_of, w
 from tests.integration.daemon.test_standby_of_lost_primary import wait_told
 from tests.integration.daemon.test_versions import unpack, upgrade
 from tests.kit.engines import engine
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports, is_healthy
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
@@ -111,3 +111,32 @@ def test_a_standby_whose_members_changed_says_that_the_alarm_may_be_its_own(
             wait_told(there, "the alarm is its own")
         source.alarm_disarm()
         wait_for(lambda: not standby_command(standby, "promote"), 30, "it takes over")
+
+
+def test_a_standby_names_the_way_past_a_load_balancer_that_drops_the_stopped_etcd(
+    primary: Cluster, tmp_path: Path
+) -> None:
+    """The alarm fails the health check, so the standby cannot get there to end it."""
+    with (
+        Switchboard(primary.endpoints[0]) as board,
+        standby_of(primary, tmp_path / "standby", 1, "--follow", board.url) as standby,
+        standby.client() as client,
+        primary.client() as source,
+        ThreadPoolExecutor() as pool,
+    ):
+        (member,) = standby.members
+        wait_for(lambda: not standby_command(standby, "promote", "--dry-run"), 60, "it may")
+        board.hold(lambda sent: RAISES_STOP.search(sent) is not None)
+        asked = pool.submit(standby_command, standby, "promote")
+        wait_for(lambda: list_stops(source), 20, "the primary has stopped")
+        member.kill()
+        assert asked.result() == 1
+        assert not is_healthy(primary.endpoints[0])
+        board.balance(f"http://127.0.0.1:{free_ports(1)[0]}")
+        member.start()
+        wait_told(client, "name its members in --follow")
+        member.stop()
+        member.arguments += ["--follow", primary.endpoints[0]]
+        member.start()
+        wait_for(lambda: not source.alarm_list(), 20, "it ends its alarms")
+        assert source.put("a", "new")

@@ -15,7 +15,7 @@ from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import Message
 from kvclient.archive.phases import read_part
 from raftkv.lease.lessor import UNKNOWN_TTL_S
-from raftkv.server.following import etcd_stop, lookout, switch
+from raftkv.server.following import etcd_stop, lookout, status, switch
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
     NotAppliedError,
@@ -66,6 +66,11 @@ def leave_the_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
 def trust_a_retired_primary(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standby has all that its primary has, so it calls itself up to date."""
     monkeypatch.setattr(lookout, "RETIRED", "")
+
+
+def hide_a_stop_that_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A standby says only that its primary does not answer, although its own stop may be the cause."""
+    monkeypatch.setattr(status, "LEFT_STOPPED", "{}")
 
 
 def ignore_other_standbys(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,6 +194,7 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
         raise_no_guard,
         leave_the_alarm,
         trust_a_retired_primary,
+        hide_a_stop_that_is_left,
         ignore_other_standbys,
         leave_leases_behind,
         trust_known_leases,

@@ -11,6 +11,7 @@ and a standby that cannot be up to date any more says so.
 
 from __future__ import annotations
 
+import copy
 import random
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -38,6 +39,7 @@ from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.part import HAND_OVER_S, Following
 from raftkv.server.following.proposals import (
     NotAppliedError,
+    list_names,
 )
 from raftkv.server.following.room import Room
 from raftkv.server.following.source import TIMEOUT_S, Source
@@ -366,6 +368,8 @@ class Standby:
         assert isinstance(result, float) or "AssertionError" not in result.message, result
         assert VOID.message not in str(result), "that tells an operator nothing"
         assert progress is None or not progress.is_promoting
+        if progress is self.progress:
+            self.check_cut_off()
         if isinstance(result, ApiError) and result.code == Code.UNAVAILABLE:
             assert "may still take over" in result.message, result.message
             is_stopped = not self.world.takes_writes(self.world.primary)
@@ -390,6 +394,17 @@ class Standby:
             pass
         except KilledError:
             self.start()  # if it was replaced before, its successor dies as well
+            self.check_cut_off()
+
+    def check_cut_off(self) -> None:
+        """A load balancer may drop a primary that this standby has stopped: the status would say so."""
+        cluster, alarms = self.cluster, self.world.primary.machine.alarms.active
+        names = list_names(cast(Any, cluster))
+        if any(etcd_stop.is_mark_of(mark, cluster.cluster_id, names) for mark, _ in alarms):
+            later = copy.copy(self.progress)
+            later.silence, has_switched = "refused", bool(cluster.machine.standby.token)
+            told = later.find_problem(self.world.now_s + TIMEOUT_S, has_switched=has_switched)
+            assert later.retirement or "load balancer" in told, "nobody takes writes, and why?"
 
 
 def count_versions(cluster: Cluster) -> dict[bytes, int]:

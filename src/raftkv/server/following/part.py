@@ -131,7 +131,10 @@ class Following:
             return None
         now_s = self._clock()
         lag_s = progress.lag_s(now_s, revision)
-        problem = progress.find_problem(now_s) or (DISK_FULL if self._host.is_disk_full else "")
+        state = self._host.machine.standby
+        has_switched = state.phase == Phase.FOLLOWING and bool(state.token)
+        problem = progress.find_problem(now_s, has_switched=has_switched)
+        problem = problem or (DISK_FULL if self._host.is_disk_full else "")
         return FollowingProgress(progress.source_revision, lag_s, problem, progress.is_promoting)
 
     def switch_over(self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool) -> None:

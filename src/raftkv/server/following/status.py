@@ -17,6 +17,10 @@ NEGLECT_S: Final = 5.0
 NEGLECTED: Final = "keys arrive, but users, leases or compactions do not: {}"
 NEEDS_ROOT: Final = "{}: the standby's user needs the role root there"
 """Versions of etcd differ in which call they refuse first."""
+LEFT_STOPPED: Final = (
+    "{}. If a promotion was interrupted, the primary may refuse writes until this standby reaches it. "
+    "A load balancer may take it for unhealthy meanwhile: then name its members in --follow"
+)
 SEEN_MAX: Final = 3600
 """Beyond so many looks the lag counts from the oldest of them."""
 
@@ -35,6 +39,8 @@ class Progress:
         """Whether a planned promotion runs; it may outlast the command that asked for it."""
         self.is_switching = False
         """Whether this member has stopped the primary to take over from it."""
+        self.switched_at_s = now_s
+        """When the last switch ended, at the latest: that of a former leader ended before this began."""
         self.retired_revision = 0
         """The primary's last one, while looks find it retired in this standby's favour."""
         self.end_changes: Callable[[], None] = lambda: None
@@ -80,12 +86,19 @@ class Progress:
         """Whether a promotion has to wait for the end of a doubt."""
         return self.is_doubted and not self.is_comparison_futile
 
-    def find_problem(self, now_s: float) -> str:
+    def find_problem(self, now_s: float, *, has_switched: bool = False) -> str:
         """The same, or why changes may still come but no promotion works: the primary answers no
         more, or what no watch tells does not arrive.
+
+        ``has_switched``: this standby has tried to stop a primary, at any time.
         """
         cause = self._find_cause(now_s)
-        return NEEDS_ROOT.format(cause) if PERMISSION_DENIED.message in cause else cause
+        if PERMISSION_DENIED.message in cause:
+            return NEEDS_ROOT.format(cause)
+        is_unreached = self.silence and self._is_silent(now_s) and not self.retirement
+        if has_switched and is_unreached and self._asked_at_s <= self.switched_at_s:
+            return LEFT_STOPPED.format(cause)
+        return cause
 
     def _find_cause(self, now_s: float) -> str:
         if self.problem or (self.silence and self._is_silent(now_s)):

@@ -159,6 +159,8 @@ class Switch(threading.Thread):
             _LOG.exception("a promotion failed")
             result = RequestError(Code.INTERNAL, f"raftkv: {type(problem).__name__}: {problem}")
         finally:
+            if self._way_out:
+                self._progress.switched_at_s = time.monotonic()
             self._progress.is_switching = self._progress.is_promoting = False
             self._lookout.source.client.close()
         with contextlib.suppress(RuntimeError):  # the member stops

@@ -435,3 +435,13 @@ def test_a_problem_shows_until_an_attempt_succeeds(attempt_s: int) -> None:
             assert "timed out" in progress.find_problem(now_s + 0.5)
     progress.note_rest(began_s, "")
     assert not progress.find_problem(200.0)
+
+
+def test_only_a_primary_that_was_not_seen_since_a_switch_may_be_left_stopped() -> None:
+    progress = Progress(now_s=100.0)
+    progress.silence = "refused"
+    assert progress.find_problem(110.0) == "refused"
+    assert "promotion was interrupted" in progress.find_problem(110.0, has_switched=True)
+    progress.note(111.0, 5)
+    progress.silence = "refused"
+    assert progress.find_problem(120.0, has_switched=True) == "refused"
