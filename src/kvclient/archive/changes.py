@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 ANSWER_S: Final = 10.0
 """For each part of an answer, which begins within a second. All of it has no limit: one revision may
 be of any size, and the next attempt would be as slow."""
+_RENUMBERED: Final = "a promotion came between, or this cluster made a new copy as a standby"
+"""Each handing over has a number of its own too, also one that was given up."""
 
 
 def pull_changes(
@@ -38,7 +40,7 @@ def pull_changes(
         while True:
             answer = _ask(client, connection, start_revision)
             if copy_number and answer.copy_number not in (0, copy_number):
-                raise Unavailable("the standby made a new copy", connection.endpoint)
+                raise Unavailable(_RENUMBERED, connection.endpoint)
             copy_number = answer.copy_number or copy_number
             rows = list(decode_rows(answer.rows))
             if rows:
