@@ -22,6 +22,9 @@ _OLD: Final = "auth store is old"
 _ENDED: Final = ("invalid auth token", "user name is empty", _OLD)
 """What etcd says of a token that expired, that is missing since auth was enabled, or that was signed
 before users or roles changed."""
+_OWN: Final = "raftkv: "
+"""Begins the errors that etcd does not have. That of a promotion may quote what the primary said of the
+standby's login, and the attempt may have stopped the primary."""
 DOUBT_PAUSE_S: Final = 10.0
 """After a login that silence led to: a cluster that is slow has no use for more of them."""
 DOUBT_SHARE: Final = 0.5
@@ -96,14 +99,14 @@ def check_refusal(error: RequestError) -> None:
 
 def is_ended(reason: str) -> bool:
     """Whether a request was refused for its token: a new login mends that."""
-    return any(text in reason for text in _ENDED)
+    return not reason.startswith(_OWN) and any(text in reason for text in _ENDED)
 
 
 def is_overtaken(error: KvClientError, metadata: Metadata) -> bool:
     """Whether auth changed while a request without a token was under way, as a certificate's user sends
     them. It was not done, and only has to be repeated.
     """
-    return not metadata and _OLD in error.message
+    return not metadata and _OLD in error.message and is_ended(error.message)
 
 
 def is_to_be_renewed(error: KvClientError, metadata: Metadata) -> bool:

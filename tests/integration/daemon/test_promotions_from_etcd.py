@@ -140,3 +140,28 @@ def test_a_standby_names_the_way_past_a_load_balancer_that_drops_the_stopped_etc
         member.start()
         wait_for(lambda: not source.alarm_list(), 20, "it ends its alarms")
         assert source.put("a", "new")
+
+
+@pytest.mark.parametrize("name", [engine("etcd"), engine("newest")])
+def test_a_promotion_is_not_repeated_for_a_login_that_the_primary_wants(
+    name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The second attempt would say that it did not stop the primary, and hide that the first one did."""
+    with (
+        Cluster(name, tmp_path, flags=("--bcrypt-cost=4",)) as primary,
+        Switchboard(primary.endpoints[0]) as board,
+        standby_of(primary, tmp_path / "standby", 1, "--follow", board.url) as standby,
+        primary.client() as source,
+        ThreadPoolExecutor() as pool,
+    ):
+        source.user_add("root", "secret")
+        source.user_grant_role("root", "root")
+        wait_for(lambda: not standby_command(standby, "promote", "--dry-run"), 60, "it may")
+        capsys.readouterr()
+        board.hold(lambda sent: RAISES_STOP.search(sent) is not None)
+        asked = pool.submit(standby_command, standby, "promote", "--user=root:secret")
+        wait_for(lambda: list_stops(source), 20, "the primary has stopped")
+        source.auth_enable()
+        board.release()
+        assert asked.result() == 1
+        assert "the primary may still refuse writes" in capsys.readouterr().err

@@ -11,7 +11,7 @@ import pytest
 from etcdwire.errors import Code
 from kvclient import RequestError, Unavailable
 from kvclient.connections import shared_login
-from kvclient.connections.login import Doubt, is_to_be_renewed, metadata_before_login
+from kvclient.connections.login import Doubt, is_overtaken, is_to_be_renewed, metadata_before_login
 from kvclient.connections.shared_login import SharedLogin
 from tests.kit.interrupts import interrupt_everywhere
 
@@ -29,6 +29,9 @@ SENT = ((b"token", b"old"),)
 )
 def test_a_token_that_has_ended_is_renewed(code: int, message: str) -> None:
     assert is_to_be_renewed(RequestError(code, message), SENT)
+    quoted = RequestError(Code.FAILED_PRECONDITION, f"raftkv: not promoted: {message}")
+    assert not is_to_be_renewed(quoted, SENT)
+    assert not is_overtaken(quoted, ())
 
 
 def test_a_right_that_is_missing_is_not_asked_for_again() -> None:
