@@ -18,8 +18,8 @@ NEGLECTED: Final = "keys arrive, but users, leases or compactions do not: {}"
 NEEDS_ROOT: Final = "{}: the standby's user needs the role root there"
 """Versions of etcd differ in which call they refuse first."""
 LEFT_STOPPED: Final = (
-    "{}. If a promotion was interrupted, the primary may refuse writes until this standby reaches it. "
-    "A load balancer may take it for unhealthy meanwhile: then name its members in --follow"
+    "{} (if a promotion was interrupted, the primary may refuse writes until this standby reaches it; "
+    "if a load balancer takes it for unhealthy meanwhile, name its members in --follow)"
 )
 SEEN_MAX: Final = 3600
 """Beyond so many looks the lag counts from the oldest of them."""
@@ -94,7 +94,7 @@ class Progress:
         """
         cause = self._find_cause(now_s)
         if PERMISSION_DENIED.message in cause:
-            return NEEDS_ROOT.format(cause)
+            cause = NEEDS_ROOT.format(cause)
         is_unreached = self.silence and self._is_silent(now_s) and not self.retirement
         if has_switched and is_unreached and self._asked_at_s <= self.switched_at_s:
             return LEFT_STOPPED.format(cause)

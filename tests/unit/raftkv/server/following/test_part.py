@@ -442,6 +442,8 @@ def test_only_a_primary_that_was_not_seen_since_a_switch_may_be_left_stopped() -
     progress.silence = "refused"
     assert progress.find_problem(110.0) == "refused"
     assert "promotion was interrupted" in progress.find_problem(110.0, has_switched=True)
+    progress.silence = "etcdserver: permission denied"
+    assert "role root there (if a promotion" in progress.find_problem(110.0, has_switched=True)
     progress.note(111.0, 5)
     progress.silence = "refused"
     assert progress.find_problem(120.0, has_switched=True) == "refused"
