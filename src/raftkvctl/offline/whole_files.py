@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from kvclient.archive.file_locks import take_lock
+from raftkv.disk_answers import is_at
 from raftkv.log.segment import sync_directory
 
 _NOT_POSSIBLE: Final = (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
@@ -55,7 +56,7 @@ def _locked(path: Path) -> Iterator[None]:
         if not take_lock(file.fileno()):
             path.unlink(missing_ok=True)
             raise OSError(errno.ENOLCK, os.strerror(errno.ENOLCK))
-        if not (path.exists() and os.path.samestat(path.stat(), os.fstat(file.fileno()))):
+        if not is_at(file.fileno(), path):
             raise BlockingIOError
         try:
             yield
