@@ -205,6 +205,7 @@ class _Worker:
         self._has_heard = False
         if self._silent_intervals == SILENT_INTERVALS_MAX:
             _LOG.warning("the member hangs: its clients are disconnected")
+        if self._silent_intervals >= SILENT_INTERVALS_MAX:  # a handshake may end later
             for group in self._groups:
                 for connection in list(group.open):
                     connection.abort()
@@ -275,6 +276,7 @@ class _Worker:
             if not listener:
                 self._loop.remove_reader(self._door)
                 return
+            self._has_heard = True  # a member that goes on may accept before it sends a frame
             if not descriptors:  # none was free, so the kernel has closed the connection
                 AcceptFigures.delayed += 1
             for descriptor in descriptors:
