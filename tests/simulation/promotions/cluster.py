@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import TypeVar
 
 from etcdwire import messages as m
 from etcdwire.protobuf import Message, decode, encode
-from kvclient import RequestError
+from kvclient import Client, RequestError
 from raftkv.api.access import Caller
 from raftkv.api.services import UNARY
+from raftkv.server.following.source import Source
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import read
 from raftkv.values import ClusterId, Member, Membership
@@ -69,3 +71,17 @@ class Cluster(OneMember):
     def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
         request = m.AlarmRequest(action, member_id, kind)
         self.ask(b"/etcdserverpb.Maintenance/Alarm", request, m.AlarmResponse)
+
+
+class SocketlessSource(Source):
+    """Of a client whose calls lead straight to a ``Cluster``."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+
+    def pin(self, seen: m.ResponseHeader) -> Source:
+        return self
+
+    def read_lease_times(self, lease_ids: Sequence[int]) -> dict[int, int]:
+        found = {lease_id: self.client.lease_time_to_live(lease_id) for lease_id in lease_ids}
+        return {lease_id: left.granted_s for lease_id, left in found.items() if left is not None}

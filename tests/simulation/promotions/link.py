@@ -13,7 +13,7 @@ from kvclient import Client, RequestError, Unavailable
 from raftkv.replica.state.standby import Phase
 from raftkv.server.following.course import Course, Standing
 from raftkv.server.following.proposals import NotAppliedError, Proposals
-from raftkv.server.following.source import TIMEOUT_S, Source
+from raftkv.server.following.source import TIMEOUT_S
 from raftkv.server.following.status import Progress
 from tests.simulation.promotions.replicated import Member
 from tests.simulation.promotions.scheduler import (
@@ -81,20 +81,6 @@ class Link(Client):
         if isinstance(answers[0], RequestError):
             raise answers[0]
         return answers[0]
-
-
-class LinkedSource(Source):
-    """Without a socket."""
-
-    def __init__(self, race: Race) -> None:
-        self.client = Link(race)
-
-    def pin(self, seen: m.ResponseHeader) -> Source:
-        return self
-
-    def read_lease_times(self, lease_ids: Sequence[int]) -> dict[int, int]:
-        found = {lease_id: self.client.lease_time_to_live(lease_id) for lease_id in lease_ids}
-        return {lease_id: left.granted_s for lease_id, left in found.items() if left is not None}
 
 
 class Reader:

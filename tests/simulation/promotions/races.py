@@ -27,8 +27,8 @@ from raftkv.server.chores import OwnWaiter
 from raftkv.server.following import calls, follower, lookout, proposals, status, switch
 from raftkv.server.following.part import HAND_OVER_S, Following
 from raftkv.server.following.room import Room
-from tests.simulation.promotions.cluster import Cluster
-from tests.simulation.promotions.link import LinkedSource, Reader
+from tests.simulation.promotions.cluster import Cluster, SocketlessSource
+from tests.simulation.promotions.link import Link, Reader
 from tests.simulation.promotions.replicated import Standby
 from tests.simulation.promotions.scheduler import (
     HOLDS_S,
@@ -99,7 +99,7 @@ class Race:
         patch.setattr(lookout._LOG, "exception", raise_again)
         patch.setattr(proposals, "queue", queues)
         patch.setattr(follower, "Follower", lambda *given, **_: Reader(self, given[0], given[3]))
-        patch.setattr(lookout, "Source", lambda _: LinkedSource(self))
+        patch.setattr(lookout, "Source", lambda _: SocketlessSource(Link(self)))
         patch.setattr(lookout, "has_changed", lambda *_, **__: False)
         patch.setattr(Following, "_ask_room", lambda *_, **__: Room())
 

@@ -37,14 +37,14 @@ class Step:
 class Task:
     """A thread that runs only while the scheduler waits for it."""
 
-    def __init__(self, name: str, run: Callable[[], object], pace_s: float) -> None:
+    def __init__(self, name: str, run: Callable[[], object], pace_s: float = 0.0) -> None:
         self.name = name
         self.pace_s = pace_s
         """What a step of it takes on average."""
         self.hold_share = 0.0
         """Of its steps, beside what hangs anyway."""
         self.is_killed = self.is_done = False
-        self.error: BaseException | None = None
+        self._error: BaseException | None = None
         self.is_ready: Callable[[], object] = lambda: False
         self.deadline_s = math.inf
         self._turn, self._back = threading.Lock(), threading.Lock()
@@ -60,13 +60,16 @@ class Task:
         except KilledError:
             pass
         except BaseException as error:  # noqa: BLE001 - raised where it was resumed
-            self.error = error
+            self._error = error
         self.is_done = True
         self._back.release()
 
     def resume(self) -> None:
+        """Run until it pauses or ends."""
         self._turn.release()
         self._back.acquire()
+        if self._error is not None:
+            raise self._error
 
     def pause(self) -> None:
         if not self.is_killed:
@@ -145,8 +148,6 @@ class Scheduler:
         self.task = task
         task.resume()
         self.task = None
-        if task.error is not None:
-            raise task.error
         if not task.is_killed:
             self.after_turn(task)
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import copy
 import random
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -42,12 +41,13 @@ from raftkv.server.following.proposals import (
     list_names,
 )
 from raftkv.server.following.room import Room
-from raftkv.server.following.source import TIMEOUT_S, Source
+from raftkv.server.following.source import TIMEOUT_S
 from raftkv.server.following.status import Progress
 from raftkv.server.following.switch import Switch
 from raftkv.server.settings.following import FollowSettings
 from raftkv.values import MemberId, Term
-from tests.simulation.promotions.cluster import Cluster
+from tests.simulation.promotions import scheduler
+from tests.simulation.promotions.cluster import Cluster, SocketlessSource
 
 RIVAL = etcd_stop.make_mark(4, ["http://c"], 0)
 ROOMS = (Room(), Room(), Room(("m2",)), Room(("m2", "m3"), has_quorum=False))
@@ -98,40 +98,24 @@ class StaleMember(Cluster):
         raise Unavailable("no leader")
 
 
-class Task(threading.Thread):
+class Task(scheduler.Task):
     """What stops between two calls for as long as others go on: only one thread runs at a time."""
 
     def __init__(self, world: World, run: Callable[[], None]) -> None:
-        super().__init__(daemon=True)
+        super().__init__("", run)
         self._world = world
-        self._run = run
-        self._turn = threading.Semaphore(0)
-        self._back = threading.Semaphore(0)
-        self._error: BaseException | None = None
-        self.start()
-
-    def run(self) -> None:
-        self._turn.acquire()
-        try:
-            self._run()
-        except BaseException as error:  # noqa: BLE001 - raised where it was resumed
-            self._error = error
-        self._back.release()
 
     def resume(self) -> None:
-        """Run until it pauses or ends."""
         world = self._world
         before, world.task = (world.task, world.depth), self
-        self._turn.release()
-        self._back.acquire()
-        world.task, world.depth = before
-        if self._error is not None:
-            raise self._error
+        try:
+            super().resume()
+        finally:
+            world.task, world.depth = before
 
     def pause(self) -> None:
         self._world.paused.append(self)
-        self._back.release()
-        self._turn.acquire()
+        super().pause()
 
 
 class Leader:
@@ -239,15 +223,7 @@ class PrimaryClient(Client):
         return SimpleNamespace(unary_many=unary_many, close=lambda: None)
 
 
-class PrimarySource(Source):
-    """Without a socket."""
-
-    def __init__(self, client: PrimaryClient) -> None:
-        self.client = client
-
-    def pin(self, seen: m.ResponseHeader) -> Source:
-        return self
-
+class PrimarySource(SocketlessSource):
     def find_compacted(self, known: int) -> int:
         return max(known, cast(PrimaryClient, self.client).world.compacted)
 
@@ -261,10 +237,6 @@ class PrimarySource(Source):
 
     def save_snapshot(self, path: Path, is_over: Callable[[], bool]) -> None:
         """See ``World.read_users``."""
-
-    def read_lease_times(self, lease_ids: Sequence[int]) -> dict[int, int]:
-        found = {lease_id: self.client.lease_time_to_live(lease_id) for lease_id in lease_ids}
-        return {lease_id: left.granted_s for lease_id, left in found.items() if left is not None}
 
 
 class Standby:
