@@ -44,7 +44,7 @@ class Task:
         self.hold_share = 0.0
         """Of its steps, beside what hangs anyway."""
         self.is_killed = self.is_done = False
-        self._error: BaseException | None = None
+        self.error: BaseException | None = None
         self.is_ready: Callable[[], object] = lambda: False
         self.deadline_s = math.inf
         self._turn, self._back = threading.Lock(), threading.Lock()
@@ -60,16 +60,13 @@ class Task:
         except KilledError:
             pass
         except BaseException as error:  # noqa: BLE001 - raised where it was resumed
-            self._error = error
+            self.error = error
         self.is_done = True
         self._back.release()
 
     def resume(self) -> None:
-        """Run until it pauses or ends."""
         self._turn.release()
         self._back.acquire()
-        if self._error is not None:
-            raise self._error
 
     def pause(self) -> None:
         if not self.is_killed:
@@ -148,6 +145,8 @@ class Scheduler:
         self.task = task
         task.resume()
         self.task = None
+        if task.error is not None:
+            raise task.error
         if not task.is_killed:
             self.after_turn(task)
 

@@ -108,10 +108,10 @@ class Task(scheduler.Task):
     def resume(self) -> None:
         world = self._world
         before, world.task = (world.task, world.depth), self
-        try:
-            super().resume()
-        finally:
-            world.task, world.depth = before
+        super().resume()
+        world.task, world.depth = before
+        if self.error is not None:
+            raise self.error
 
     def pause(self) -> None:
         self._world.paused.append(self)
