@@ -24,6 +24,7 @@ from raftkv.snapshot.source import database_bytes
 from raftkvctl.offline.backup import ATTEMPTS, Place, copy_member
 from raftkvctl.options import UsageError
 from tests.kit.readers import reading
+from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import PATIENT_S, SOURCES, Cluster, Process
 from tests.kit.waiting import wait_for
 
@@ -180,3 +181,40 @@ def test_snapshots_are_of_one_revision_whatever_came_before(tmp_path: Path, seed
                 own = dict(database.rows(etcd_form.OWN))
             assert found == acknowledged, step
             assert etcd_form.main_of(own[etcd_form.OWN_REVISION]) == len(found) + 1, step
+
+
+def save_keys(client: Client, target: Path) -> list[bytes]:
+    with target.open("wb") as file:
+        client.snapshot(file.write)
+    with Database(target, database_bytes(target)) as database:
+        return [key_of(row) for _, row in database.rows(etcd_form.KEY)]
+
+
+@pytest.mark.parametrize("step", ["nothing", "restart"])
+def test_a_follower_catches_up_before_it_writes_a_snapshot(tmp_path: Path, step: str) -> None:
+    keys: list[bytes] = []
+    with RelayedCluster("raftkv", tmp_path, flags=["--election-timeout=5000"]) as cluster:
+        leader, far, _ = cluster.members
+        cluster.lead(leader)
+        cluster.relays.conditions.distances_s[leader.name, far.name] = 1.5
+        if step == "restart":
+            far.stop()
+        with cluster.client([leader.client_url]) as client:
+            put_some(client, keys, 20)
+        if step == "restart":
+            far.start()
+        with cluster.client([far.client_url]) as client:
+            wait_for(lambda: client.status().leader_id, 30, "it knows its leader")
+            assert save_keys(client, tmp_path / "snapshot.db") == keys
+
+
+def test_a_member_without_a_quorum_saves_what_it_has(tmp_path: Path) -> None:
+    keys: list[bytes] = []
+    with Cluster("raftkv", tmp_path, 3) as cluster:
+        leader, survivor, other = cluster.members
+        cluster.lead(leader)
+        with cluster.client([survivor.client_url]) as client:
+            put_some(client, keys, 20)
+            other.kill()
+            leader.kill()
+            assert save_keys(client, tmp_path / "snapshot.db") == keys

@@ -1,11 +1,15 @@
 """``Maintenance.Snapshot``: a consistent snapshot as a stream, never more than the client takes.
 
-The member writes the whole file first, which takes minutes for a large store. Meanwhile it sends
+The member first catches up, as for a linearizable read: after a start its state may be days old. Without
+a quorum it writes what it has, which may be all that is left of the cluster.
+
+It writes the whole file before it sends any, which takes minutes for a large store. Meanwhile it sends
 answers without bytes: clients and load balancers give up on a silent stream.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -18,12 +22,17 @@ from raftkv.api.host import Host, SnapshotSource
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.api.versions import STORAGE_VERSION
 from raftkv.auth.state import ROOT
+from raftkv.replica.effects import Rejected
+from raftkv.values import NO_MEMBER
 
 RETRY_S: Final = 0.02
 PENDING_BYTES: Final = 1 << 20
 UNREAD_MAX_S: Final = 600
 """Each call keeps a copy of the store on the disk: backup jobs that hang would fill it."""
 UNREAD: Final = f"raftkv: the snapshot was not read for {UNREAD_MAX_S} s: ask for a new one"
+ROUNDS_MAX: Final = 60
+"""Reads, of two election timeouts each, for which a member tries to catch up with its leader."""
+BEHIND: Final = "raftkv: this member is behind its leader: try again later, or ask the leader"
 
 
 def snapshot(host: Host, stream: OutStream, caller: Caller) -> None:
@@ -40,10 +49,39 @@ class _Transfer:
         """Kept, because a token may expire while the file is written."""
         self._auth_revision = host.machine.auth.revision
         self._is_waiting = True
+        self._rounds_count = 0
+        self._was_following = False
+        """When the last read began; a moment without a leader is no lost quorum."""
+        self._give_up: Callable[[], object] = lambda: None
 
     def begin(self) -> None:
-        self._give_up = self._host.export_snapshot(self._deliver)
+        self._catch_up()
         self._wait()
+
+    def _catch_up(self) -> None:
+        self._rounds_count += 1
+        self._was_following = self._is_following()
+        self._host.read(self)
+
+    def _is_following(self) -> bool:
+        return self._host.leader_id not in (NO_MEMBER, self._host.member_id)
+
+    def applied(self, result: object) -> None:
+        """Never called for a read."""
+
+    def ready(self) -> None:
+        """Write the file, unless the caller has gone."""
+        if self._stream.is_open:
+            self._give_up = self._host.export_snapshot(self._deliver)
+
+    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
+        """This member is still behind, or has no quorum."""
+        if not (self._was_following or self._is_following()):
+            self.ready()
+        elif self._rounds_count < ROUNDS_MAX and self._stream.is_open:
+            self._catch_up()
+        else:
+            self._deliver(ApiError(Code.UNAVAILABLE, BEHIND))
 
     def _wait(self) -> None:
         if self._is_waiting:

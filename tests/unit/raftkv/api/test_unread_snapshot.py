@@ -17,6 +17,7 @@ def test_only_a_long_pause_ends_a_snapshot(pause_s, errors):
     now_s, timers, sent_s = 0.0, [], []
     host = Mock(cluster_id=1, member_id=1, term=1, export_snapshot=lambda deliver: deliver(file))
     host.machine.auth.enabled = False
+    host.read = lambda waiter: waiter.ready()
     host.call_later = lambda *timer: timers.append(timer)
     stream = SimpleNamespace(
         is_open=True,
