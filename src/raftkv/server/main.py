@@ -23,6 +23,7 @@ from raftkv.server.admission import check_not_called, check_not_seen, check_rest
 from raftkv.server.audit_log import AuditLog
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
 from raftkv.server.driver import Driver
@@ -108,7 +109,8 @@ def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> i
             tls.SETTINGS.update(
                 ca="--follow-trusted-ca-file", cert="--follow-cert-file and --follow-key-file"
             )
-        return _Daemon(config).run()
+        with naming_owner(config.data_dir, config.wal_dir):
+            return _Daemon(config).run()
     except KeyboardInterrupt:
         return 130
     except (ConfigError, BackendError, LogError, OSError) as error:

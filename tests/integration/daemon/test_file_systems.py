@@ -182,3 +182,34 @@ def test_root_inspects_a_directory_and_its_owner_opens_it(kind: str) -> None:
         assert {path.stat().st_uid for path in data.rglob("*")} == {owner}
         opened = [sys.executable, "-c", OPEN_AS_OWNER, str(store)]
         subprocess.run(opened, env=environment, check=True, timeout=30)
+
+
+START_AS_NOBODY = """
+import os, pwd, sys
+from raftkv.server import main
+os.setuid(pwd.getpwnam("nobody").pw_uid)
+sys.exit(main.run(sys.argv[1:]))
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="another user's files need root")
+def test_a_start_names_the_remedy_for_each_file_of_another_user() -> None:
+    owner = pwd.getpwnam("nobody").pw_uid
+    with tempfile.TemporaryDirectory() as name:
+        place = Path(name).resolve()
+        place.chmod(0o755)
+        data, log = place / "m0", place / "log"
+        with Cluster("raftkv", place, flags=["--wal-dir", str(log)]) as cluster:
+            (member,) = cluster.members
+        flags = member.arguments[member.arguments.index("--name") :]
+        inner = ("", "member", "member/incarnation", "member/store", "member/store/data.mdb")
+        for foreign in (*(data / one for one in inner), log, *log.glob("*.wal"), log / "lock"):
+            for path in (data, *data.rglob("*"), log, *log.iterdir()):
+                os.chown(path, 0 if path == foreign else owner, 0)
+            done = subprocess.run(
+                [sys.executable, "-c", START_AS_NOBODY, *flags],
+                env={"PYTHONPATH": SOURCES}, capture_output=True, text=True, timeout=30, check=False,
+            )  # fmt: skip
+            assert done.returncode == 1
+            assert f"{foreign} belongs to user root" in done.stderr
+            assert f"`chown -R nobody {data} {log}`" in done.stderr
