@@ -33,6 +33,7 @@ _NUMBER = re.compile("[0-9a-f]{16}")
 _TEMPORARY = "next.tmp"
 _SCAN_WINDOW_BYTES = 64 << 20
 _WIPE_BYTES = 1 << 20
+_NOT_POSSIBLE = (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
 
 
 @frozen
@@ -78,6 +79,23 @@ def sync_directory(directory: Path) -> None:
         sync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def sync_names(directory: Path) -> None:
+    """Make the names in an operator's directory durable where that is possible.
+
+    A directory that others may only enter or put files into cannot be opened. Some network file systems
+    sync no directories, nor do read-only ones, such as squashfs, which may have the mount point of a disk.
+
+    Raises:
+        OSError: the disk has failed.
+    """
+    try:
+        sync_directory(directory)
+    except OSError as error:
+        first = error.__cause__ or error  # whatever a sync is refused for, it is called EIO
+        if not isinstance(first, OSError) or first.errno not in _NOT_POSSIBLE:
+            raise
 
 
 def write_fully(descriptor: int, data: bytes) -> None:

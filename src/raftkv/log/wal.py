@@ -40,6 +40,7 @@ from raftkv.log.segment import (
     repair_tail,
     segment_name,
     sync_directory,
+    sync_names,
     write_fully,
 )
 from raftkv.values import Entry, HardState, Index, Term
@@ -167,7 +168,7 @@ class Wal:
             size_bytes = segment_bytes or limits.SEGMENT_BYTES
             wal = cls(directory, metadata, size_bytes, lock)
             wal._begin_segment(1, size_bytes)
-            sync_directory(directory.parent)
+            sync_names(directory.parent)
         except BaseException:
             os.close(lock)
             raise
@@ -438,7 +439,7 @@ def create_log(directory: Path, metadata: Metadata, first: LogWrite) -> None:
         sync_directory(directory)
     else:
         unfinished.rename(directory)
-    sync_directory(directory.parent)
+    sync_names(directory.parent)
 
 
 def read_log(

@@ -16,10 +16,9 @@ from raftkv.backend.errors import StorageError as BackendError
 from raftkv.disk_answers import sync
 from raftkv.log.errors import Corruption
 from raftkv.log.errors import StorageError as LogError
-from raftkv.log.segment import list_segments, sync_directory
+from raftkv.log.segment import list_segments, sync_directory, sync_names
 from raftkv.log.wal import Metadata, read_log
 from raftkv.server.disks.names import DIVERGED, INCARNATION
-from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.offline.whole_members import demand_free, making_member
 from raftkvctl.options import UsageError
 

@@ -7,13 +7,10 @@ import errno
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
 
 from kvclient.archive.file_locks import take_lock
 from raftkv.disk_answers import is_at
-from raftkv.log.segment import sync_directory
-
-_NOT_POSSIBLE: Final = (errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
+from raftkv.log.segment import sync_names
 
 
 @contextlib.contextmanager
@@ -62,20 +59,3 @@ def _locked(path: Path) -> Iterator[None]:
             yield
         finally:
             path.unlink(missing_ok=True)
-
-
-def sync_names(directory: Path) -> None:
-    """Make the names in a user's directory durable where that is possible.
-
-    A directory that others may only put files into cannot be opened, and some network file systems
-    sync no directories: the file is of use there all the same.
-
-    Raises:
-        OSError: the disk has failed.
-    """
-    try:
-        sync_directory(directory)
-    except OSError as error:
-        first = error.__cause__ or error  # whatever a sync is refused for, it is called EIO
-        if not isinstance(first, OSError) or first.errno not in _NOT_POSSIBLE:
-            raise

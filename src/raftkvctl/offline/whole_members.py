@@ -9,9 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from kvclient.archive.file_locks import take_lock
-from raftkv.log.segment import sync_directory
+from raftkv.log.segment import sync_directory, sync_names
 from raftkv.server.disks.names import UNFINISHED
-from raftkvctl.offline.whole_files import sync_names
 from raftkvctl.options import UsageError
 
 

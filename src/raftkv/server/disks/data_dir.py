@@ -33,7 +33,7 @@ from raftkv.disk_answers import RESERVE_BYTES, has_room, read_anew, says_full, s
 from raftkv.lease.lessor import Lessor
 from raftkv.log import limits as log_limits
 from raftkv.log.errors import StorageError
-from raftkv.log.segment import list_segments, sync_directory
+from raftkv.log.segment import list_segments, sync_directory, sync_names
 from raftkv.log.wal import Metadata, Wal, WalContents, check_unused, create_log
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.effects import Persist
@@ -159,8 +159,8 @@ def move_restored_log(config: Config) -> None:
             unfinished.rename(moved)
         elif not _is_copy(moved, segment):
             return
-        for directory in (wal, wal.parent):
-            sync_directory(directory)
+        sync_directory(wal)
+        sync_names(wal.parent)
         segment.unlink()
     sync_directory(usual)
 
@@ -328,8 +328,9 @@ def _create_store(config: Config, cluster_id: ClusterId, member_id: MemberId) ->
     )
     environment.commit()
     environment.close()
-    for directory in (member / "store", member, config.data_dir, config.data_dir.parent):
+    for directory in (member / "store", member, config.data_dir):
         sync_directory(directory)  # a log that is there promises that the store is
+    sync_names(config.data_dir.parent)
 
 
 def open_files(config: Config, progress: StartProgress) -> Opened:

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import errno
 import os
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from raftkv.log.errors import StorageError
-from raftkv.server.disks.data_dir import found_cluster, next_incarnation, open_files, paths
+from raftkv.server.disks.data_dir import (
+    found_cluster,
+    move_restored_log,
+    next_incarnation,
+    open_files,
+    paths,
+)
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
@@ -71,3 +79,35 @@ def test_a_start_syncs_the_names_that_it_finds(
     opened.environment.close()
     opened.wal.close()
     assert {directory.stat().st_ino for directory in paths(config)} <= set(synced)
+
+
+@pytest.mark.parametrize("log", ["usual", "apart", "moved"])
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EINVAL, errno.EIO])
+def test_a_member_begins_below_a_directory_that_cannot_be_synced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, log: str
+) -> None:
+    """Its user may not list that, or it is on squashfs; but a disk that fails ends the start."""
+    usual = ["--data-dir", str(tmp_path / "data")]
+    apart = [*usual, "--wal-dir", str(tmp_path / "log")]
+    config = check(flags.read(usual if log == "usual" else apart, {}))
+    if log == "moved":
+        found_cluster(check(flags.read(usual, {})))
+    sync_any, open_any = os.fsync, os.open
+
+    def sync(descriptor: int) -> None:
+        if os.path.samestat(os.fstat(descriptor), tmp_path.stat()):
+            raise OSError(number, os.strerror(number))
+        sync_any(descriptor)
+
+    def open_readable(path: Path, *arguments: int, **named: int) -> int:
+        if path == tmp_path and number == errno.EACCES:
+            raise OSError(number, os.strerror(number))
+        return open_any(path, *arguments, **named)
+
+    monkeypatch.setattr(os, "fsync", sync)
+    monkeypatch.setattr(os, "open", open_readable)
+    with pytest.raises(OSError, match="sync failed") if number == errno.EIO else nullcontext():
+        (move_restored_log if log == "moved" else found_cluster)(config)
+        opened = open_files(config, StartProgress())
+        for part in (opened.view.view, opened.environment, opened.wal):
+            part.close()
