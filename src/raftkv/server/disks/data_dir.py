@@ -209,14 +209,15 @@ def exchange_stores(member: Path, new: Path) -> None:
     directory is synced.
 
     Overlayfs renames no directory of a lower layer, such as one that came with a container's image.
-    There the data file alone is replaced, and the former one goes when it is closed.
+    There the data file alone is replaced, and the former one goes when it is closed. The same is done
+    when ``store.old`` cannot be removed, because another user made it.
     """
     old, store = member / "store.old", member / "store"
     remove(old)
     try:
         store.rename(old)
     except OSError as error:
-        if error.errno != errno.EXDEV:
+        if error.errno not in (errno.EXDEV, errno.ENOTEMPTY, errno.EEXIST):
             raise
         (new / DATA).replace(store / DATA)
         forget_lock(store)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -538,3 +539,31 @@ def test_killed_readers_leave_the_member_a_place_in_the_lock_file(member: Path) 
         owner.close()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("way", ["defragmentation", "snapshot"])
+def test_other_files_take_over_beside_former_ones_that_cannot_be_removed(
+    member: Path, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    """As when root has copied the store to ``store.old``."""
+    make_store(member / "store.old", b"of root").close()
+    make_store(member / "store.next", b"new").close()
+    remove_any = shutil.rmtree
+
+    def remove_own(path: Path, *, ignore_errors: bool) -> None:
+        if path != member / "store.old":
+            remove_any(path, ignore_errors=ignore_errors)
+
+    async def run() -> None:
+        owner = Owner(member)
+        if way == "snapshot":
+            owner.files.replace(member / "store.next")
+        else:
+            assert await owner.defragment() is None
+        assert owner.files.view.get_row(1) == (b"new" if way == "snapshot" else b"old")
+        assert owner.files.is_in_place()
+        owner.close()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(shutil, "rmtree", remove_own)
+        asyncio.run(run())
