@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
+import resource
 import subprocess
 import sys
 import tempfile
@@ -12,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from kvclient import Client
+from kvclient import Client, KvClientError
+from raftkv.backend.environment import MAP_BYTES
 from tests.kit.disks import FILE_SYSTEMS, as_lower_layer, small_disk
 from tests.kit.servers import SOURCES, Cluster, Process, free_ports, is_healthy
 from tests.kit.waiting import wait_for
@@ -213,3 +215,17 @@ def test_a_start_names_the_remedy_for_each_file_of_another_user() -> None:
             assert done.returncode == 1
             assert f"{foreign} belongs to user root" in done.stderr
             assert f"`chown -R nobody {data} {log}`" in done.stderr
+
+
+def test_a_member_without_address_space_for_a_copy_goes_on(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        process = cluster.members[0].process
+        assert process is not None
+        usual = resource.prlimit(process.pid, resource.RLIMIT_AS)
+        resource.prlimit(process.pid, resource.RLIMIT_AS, (MAP_BYTES * 3 // 2, usual[1]))
+        with pytest.raises(KvClientError, match=r"cannot defragment.*Cannot allocate memory"):
+            client.defragment()
+        client.put("key", "value")
+        resource.prlimit(process.pid, resource.RLIMIT_AS, usual)
+        client.defragment()
+        assert client.get("key") == b"value"

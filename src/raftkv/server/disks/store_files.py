@@ -23,18 +23,12 @@ from raftkv.backend.errors import StorageError
 from raftkv.backend.index_building import prepare_index
 from raftkv.server.disks.clean_stop import note_clean_stop
 from raftkv.server.disks.data_dir import StoreView, exchange_stores
-from raftkv.server.disks.threads import FlushBatch, FlushThread
+from raftkv.server.disks.threads import INTERRUPTED, FlushBatch, FlushThread
 from raftkv.server.process.large_files import end_in_background
 from raftkv.server.process.pace import Pace
 
 _LOG: Final = logging.getLogger("raftkv.store")
 _BUSY: Final = UnavailableError(Code.UNAVAILABLE, "etcdserver: defragmentation is under way")
-_NO_ROOM: Final = UnavailableError(
-    Code.RESOURCE_EXHAUSTED, "etcdserver: no room for the copy that defragmentation makes"
-)
-_INTERRUPTED: Final = UnavailableError(
-    Code.UNAVAILABLE, "etcdserver: defragmentation was interrupted by a snapshot"
-)
 MOVED: Final = "the data directory was moved or replaced while the member runs"
 Defragmented = Callable[[ApiError | None], None]
 Commit = Callable[[Callable[[], None]], None]
@@ -109,7 +103,7 @@ class StoreFiles:
     def submit(self, batch: FlushBatch) -> None:
         """Write these rows."""
         if batch.is_anew:
-            self._end_defragmentation(_INTERRUPTED)  # its copy is given up with the rows
+            self._end_defragmentation(INTERRUPTED)  # its copy is given up with the rows
         self.thread.submit(batch)
 
     def committed(self) -> None:
@@ -185,7 +179,7 @@ class StoreFiles:
         for replaced in readers.values():
             replaced()
         self._obsolete.append(partial(_drop, former, self.member / "store.old"))
-        self._end_defragmentation(None if directory == self._copy else _INTERRUPTED)
+        self._end_defragmentation(None if directory == self._copy else INTERRUPTED)
 
     def defragment(self, pace: Pace, commit: Commit, done: Defragmented) -> None:
         """Copy the files without their free pages, follow their writes, let the copy take over."""
@@ -203,7 +197,7 @@ class StoreFiles:
         """The copy has every row, or there is none any more."""
         if not is_complete:
             self._stage, self._when_unread = Stage.OPEN, None
-            self._end_defragmentation(_INTERRUPTED if self.thread.was_twin_outdated else _NO_ROOM)
+            self._end_defragmentation(self.thread.twin_error)
         elif self._readers:
             self._when_unread = partial(self._copied, commit, is_complete=True)
         else:

@@ -19,10 +19,12 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import changeable
+from etcdwire.errors import ApiError, Code, UnavailableError
 from raftkv.api.measures.figures import Histogram
 from raftkv.backend import schema
 from raftkv.backend.environment import Environment, RowWrite
 from raftkv.backend.errors import NoSpaceError as BackendNoSpaceError
+from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.key_index import IndexWriter, read_state
 from raftkv.backend.schema import Table
 from raftkv.backend.twin import Twin
@@ -47,6 +49,12 @@ ROW_OVERHEAD_BYTES: Final = 800
 """What a row that waits takes beside its own bytes."""
 BEHIND_MAX_S: Final = 0.05
 """A leader must not be silent for longer."""
+_NO_ROOM: Final = UnavailableError(
+    Code.RESOURCE_EXHAUSTED, "etcdserver: no room for the copy that defragmentation makes"
+)
+INTERRUPTED: Final = UnavailableError(
+    Code.UNAVAILABLE, "etcdserver: defragmentation was interrupted by a snapshot"
+)
 
 
 class _Worker(threading.Thread):
@@ -272,8 +280,8 @@ class FlushThread(_Worker):
         self._copy_to: tuple[Path, Pace, Callable[[bool], None]] | None = None
         self._twin: Twin | None = None
         self._is_twin_unwanted = False
-        self.was_twin_outdated = False
-        """Whether the last copy that was lost went with all rows, and not for want of room."""
+        self.twin_error: ApiError = _NO_ROOM
+        """Why the last copy was lost."""
         self._submitted_bytes = self._begun_bytes = self._committed_bytes = 0
         """The loop writes the first, this thread the others."""
         self._has_caught_up = threading.Event()
@@ -411,7 +419,7 @@ class FlushThread(_Worker):
 
     def _write(self, batch: FlushBatch) -> None:
         if batch.is_anew:
-            self._lose_twin(is_outdated=True)
+            self._lose_twin(INTERRUPTED)
             self._environment.clear(Table.ROWS)
             self._environment.clear(Table.INDEX)
             self._index = None
@@ -484,14 +492,14 @@ class FlushThread(_Worker):
         """Whether there is a copy that has every row."""
         return self._twin is not None and self._twin.is_complete
 
-    def _lose_twin(self, *, is_outdated: bool = False) -> None:
+    def _lose_twin(self, error: ApiError = _NO_ROOM) -> None:
         """Give up the copy; who asked for it hears of it."""
         copy_to, self._copy_to = self._copy_to, None
         twin, self._twin = self._twin, None
         if twin is not None:
             twin.abandon()
         if copy_to is not None:
-            self.was_twin_outdated = is_outdated
+            self.twin_error = error
             self._report(lambda: copy_to[2](False))
 
     def _copy(self) -> None:
@@ -505,6 +513,12 @@ class FlushThread(_Worker):
             size = self._twin.copy_slice()
         except BackendNoSpaceError:
             self._lose_twin()
+            return
+        except BackendError as error:
+            if self._twin is not None:
+                raise
+            # No address space or no permission for a second store: the first is unharmed.
+            self._lose_twin(ApiError(Code.UNAVAILABLE, f"raftkv: cannot defragment: {error}"))
             return
         if self._twin.is_complete:
             self._report(lambda: done(True))
