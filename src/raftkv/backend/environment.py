@@ -22,6 +22,7 @@ from raftkv.backend import schema
 from raftkv.backend.directory import DATA, forget_lock, prepare, release
 from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
 from raftkv.backend.schema import Table
+from raftkv.backend.truncation import demand_whole
 from raftkv.disk_answers import RESERVE_BYTES, has_room, is_at, says_full
 
 MAP_BYTES: Final = 256 << 30
@@ -56,7 +57,7 @@ class Environment:
         times as fast for reading all rows, and a waste of its cache for reading some.
 
         Raises:
-            StorageError: unreadable, in use in an incompatible way, or of a newer format.
+            StorageError: unreadable, truncated, in use in an incompatible way, or of a newer format.
         """
         self.directory = directory
         self._write: lmdb.Transaction | None = None
@@ -65,6 +66,7 @@ class Environment:
         self._was_short = False
         """Whether a write came short since the last commit, although there was room when asked."""
         try:
+            demand_whole(directory / DATA)
             self._open(readonly=readonly, readahead=readahead)
             if self._is_lock_outdated():
                 self._env.close()
