@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
 from contextlib import closing
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 
 from kvclient import Client, ClientTLS, KvClientError
 from raftkv.server.protocols.http1 import find_body_limit
+from tests.kit import servers
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, is_running
 from tests.kit.waiting import wait_for
@@ -173,3 +175,21 @@ def test_a_worker_that_is_starting_leaves_signals_to_its_member(
         assert is_running(second)
         assert member.stop() == 0
         assert "Traceback" not in member.log.read_text()
+
+
+def test_modules_in_the_working_directory_are_not_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By workers and writers of snapshots, of a member that is started as its installed command."""
+    (here := tmp_path / "here").mkdir()
+    for name in ("json", "asyncio", "raftkv"):
+        (here / f"{name}.py").write_text("raise SystemExit('a file of the operator')")
+    script = tmp_path / "raftkvd"
+    script.write_text("import runpy; runpy.run_module('raftkv', run_name='__main__')")
+    monkeypatch.setattr(servers, "command_of", lambda _: [sys.executable, str(script)])
+    monkeypatch.chdir(here)
+    with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster, cluster.client() as client:
+        client.put(b"a", b"a value")
+        saved = bytearray()
+        client.snapshot(saved.extend)
+    assert b"a value" in saved

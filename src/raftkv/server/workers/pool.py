@@ -8,7 +8,6 @@ import pickle
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import Sequence
 from typing import Final
 
@@ -16,6 +15,7 @@ from etcdwire.data_classes import frozen
 from raftkv.api.audit.lines import NO_SENDER, Sender
 from raftkv.api.host import Host
 from raftkv.api.services import STREAMED
+from raftkv.server.process.python import list_module_command
 from raftkv.server.process.throttle import Throttle
 from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.settings.config import Config
@@ -297,7 +297,7 @@ class _Worker:
 
 def _start_process(link: socket.socket, door: socket.socket) -> subprocess.Popen[bytes]:
     descriptors = (link.fileno(), door.fileno())
-    command = [sys.executable, "-m", "raftkv.server.workers", *map(str, descriptors)]
+    command = list_module_command("raftkv.server.workers", *map(str, descriptors))
     # The worker inherits the mask, so none of them ends it, even while it imports.
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, MEMBER_SIGNALS)
     try:

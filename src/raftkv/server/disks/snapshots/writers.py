@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
-import sys
 from pathlib import Path
+
+from raftkv.server.process.python import list_module_command
 
 
 class WriterError(Exception):
@@ -69,7 +70,7 @@ class _Writer:
         For a member with a million keys that is 10 ms, and as much again for what it writes next.
         """
         self._process = process = subprocess.Popen(
-            [sys.executable, "-m", "raftkv.snapshot", *self._arguments],
+            list_module_command("raftkv.snapshot", *self._arguments),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
