@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import select
 import socket
 import threading
 from collections.abc import Callable
+from functools import partial
 
 from tests.kit.servers import free_ports
 
@@ -27,6 +29,7 @@ class Switchboard(threading.Thread):
         self._is_over = False
         self._holds: Callable[[bytes], bool] = lambda _: False
         self._held: set[socket.socket] = set()
+        self._rewrite: Callable[[bytes], bytes] = lambda answer: answer
 
     def __enter__(self) -> Switchboard:  # noqa: PYI034 - Self needs Python 3.11
         self.start()
@@ -49,6 +52,10 @@ class Switchboard(threading.Thread):
     def hold(self, when: Callable[[bytes], bool]) -> None:
         """Pass on certain bytes of a client, but no answer over their connection until ``release``."""
         self._holds = when
+
+    def claim_version(self, version: str) -> None:
+        """Let an etcd 3.4 seem to have another version, of as many characters."""
+        self._rewrite = partial(re.sub, rb"(?<=\x12\x06)3\.4\.\d\d", version.encode())
 
     def release(self) -> None:
         self._holds, self._held = lambda _: False, set()
@@ -82,7 +89,7 @@ class Switchboard(threading.Thread):
             if end in self._callers and self._holds(data):
                 self._held.add(self._ends[end])
             if data:
-                self._ends[end].sendall(data)
+                self._ends[end].sendall(data if end in self._callers else self._rewrite(data))
                 return
         self._hang_up(end)
 

@@ -56,6 +56,27 @@ def test_no_etcd_is_stopped_in_the_middle_of_an_upgrade(
         assert client.get("a") == b"later"
 
 
+def test_an_etcd_is_not_stopped_while_its_members_differ_in_their_release(
+    primary: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Some would carry out a write that the others refuse. An endpoint that is down does not count."""
+    down = f"http://127.0.0.1:{free_ports(1)[0]}"
+    with Switchboard(primary.endpoints[0]) as board, primary.client() as source:
+        board.claim_version("3.6.10")
+        follow = ("--follow", f"{primary.endpoints[0]},{board.url},{down}")
+        with (
+            standby_of(primary, tmp_path / "standby", 1, *follow) as standby,
+            standby.client() as client,
+        ):
+            wait_equal(client, source)
+            for flags in (["--dry-run"], []):
+                assert standby_command(standby, "promote", *flags) == 1
+                assert "members of etcd 3.4 and 3.6" in capsys.readouterr().err
+            assert not source.alarm_list()
+            board.claim_version("3.4.37")
+            assert standby_command(standby, "promote") == 0
+
+
 def test_a_restored_cluster_that_retires_does_not_copy_its_stopped_etcd(
     primary: Cluster, tmp_path: Path
 ) -> None:

@@ -14,7 +14,7 @@ import pytest
 
 from etcdwire import messages as m
 from kvclient.watches import WATCH_PATH
-from raftkv.server.following.comparison import COUNT_KEYS
+from raftkv.server.following.comparison import COUNT_KEYS, READ_BYTES_MAX
 from tests.integration.daemon.test_standby import (
     copies_of,
     standby_command,
@@ -25,6 +25,7 @@ from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
+from tests.kit.writer import MIB
 
 pytestmark = pytest.mark.parametrize("engine", [engine("etcd")])
 DELETION = m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"a"))
@@ -65,6 +66,32 @@ def test_a_deletion_beside_a_put_does_not_outlast_a_promotion(engine: str, tmp_p
             source.compact(source.status().revision, physical=True)
         wait_for(lambda: not standby_command(standby, "promote"), 60, "it takes over")
         assert (client.get("a"), client.get("b")) == (None, b"1")
+
+
+def test_a_member_that_was_upgraded_does_not_vouch_for_the_others(
+    engine: str, tmp_path: Path
+) -> None:
+    """The standby asks the first endpoint, but watches at one that does not lead."""
+    with Cluster(engine, tmp_path, 2) as primary, primary.client() as source:
+        old, upgraded = primary.members
+        primary.lead(upgraded)
+        for number in range(READ_BYTES_MAX // MIB + 1):  # so no comparison finds the key
+            source.put(f"large{number}", b"x" * MIB)
+        source.put("a", "1")
+        with Switchboard(upgraded.client_url) as board:
+            board.claim_version("3.4.37")
+            follow = ("--follow", f"{board.url},{old.client_url}")
+            with (
+                standby_of(primary, tmp_path / "standby", 1, *follow) as standby,
+                standby.client() as client,
+            ):
+                wait_equal(client, source)
+                with lagging(standby, primary):
+                    source.txn(m.TxnRequest(success=[DELETION, put(b"b")]))
+                    with primary.client([old.client_url]) as there:
+                        there.compact(source.status(upgraded.client_url).revision, physical=True)
+                wait_for(lambda: not standby_command(standby, "promote"), 60, "it takes over")
+                assert (client.get("a"), client.get("b")) == (None, b"1")
 
 
 def test_a_key_that_comes_back_hides_no_deletion(engine: str, tmp_path: Path) -> None:

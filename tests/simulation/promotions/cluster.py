@@ -19,6 +19,13 @@ from raftkv.values import ClusterId, Member, Membership
 from tests.kit.one_member import OneMember
 
 METHODS = {method.path: method for method in UNARY}
+UPGRADES = {
+    0: {"http://p": ("3.4.37", ""), "http://q": ("3.4.23", "")},
+    8: {"http://p": ("3.4.37", ""), "http://q": ("3.4.23", "")},
+    6: {"http://p": ("3.6.4", "3.5.0"), "http://q": ("3.5.9", "")},
+    14: {"http://p": ("3.5.9", ""), "http://q": ("3.6.4", "3.5.0")},
+}
+"""Of an old etcd, by the seed's remainder of 16: each endpoint's version, and that of its storage."""
 R = TypeVar("R", bound=Message)
 
 
@@ -36,6 +43,8 @@ class Cluster(OneMember):
         self.is_old_etcd = False
         self.obeyed: set[int] = set()
         """By an old etcd: the kind of alarm that began last, unless one has ended since."""
+        self.versions: dict[str, tuple[str, str]] = {}
+        """In the middle of an upgrade: one of ``UPGRADES``."""
         self.log: list[bytes] = []
         self.has_late_expiry = False
         """Whether one may wait for the disk: the leader decided it before it applied a stop."""
@@ -64,9 +73,18 @@ class Cluster(OneMember):
         assert answer.body is not None
         found = decode(response, answer.body)
         if isinstance(found, m.StatusResponse) and self.is_old_etcd:
-            found.version = "3.4.23"
+            found.version, found.storageVersion = "3.4.23", ""
             found.dbSizeInUse = 1 << 30  # so no comparison finds the deletions that it withholds
         return found
+
+    def answer_from(self, endpoint: str | None, request: Message, answer: R) -> R:
+        """What one member makes of an answer in the middle of an upgrade."""
+        if self.versions and isinstance(answer, m.StatusResponse):
+            answer.version, answer.storageVersion = self.versions[endpoint or "http://p"]
+        if isinstance(request, m.AlarmRequest) and request.action == m.AlarmAction.ACTIVATE:
+            releases = {version[:3] for version, _ in self.versions.values()}
+            assert len(releases) <= 1, "members would disagree on what the alarms refuse"
+        return answer
 
     def set_alarm(self, action: m.AlarmAction, member_id: int, kind: m.AlarmType) -> None:
         request = m.AlarmRequest(action, member_id, kind)

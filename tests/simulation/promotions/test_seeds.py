@@ -15,7 +15,7 @@ from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import Message
 from kvclient.archive.phases import read_part
 from raftkv.lease.lessor import UNKNOWN_TTL_S
-from raftkv.server.following import etcd_stop, lookout, status, switch
+from raftkv.server.following import etcd_stop, lookout, status, switch, versions
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
     NotAppliedError,
@@ -146,7 +146,17 @@ def overlook_a_late_break(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def trust_any_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody counts the keys after an old etcd's compaction."""
-    monkeypatch.setattr(lookout, "keeps_deletions", lambda _: True)
+    monkeypatch.setattr(lookout, "may_withhold_deletions", lambda _: False)
+
+
+def take_one_version_for_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The member that is asked was upgraded, the one that serves the watch was not."""
+    monkeypatch.setattr(versions, "read_versions", lambda client: [versions.read_version(client)])
+
+
+def stop_within_an_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Alarms are raised at an etcd whose members obey them in different ways."""
+    monkeypatch.setattr(switch, "demand_one_release", lambda _: None)
 
 
 def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -220,6 +230,8 @@ LUCKY_SEEDS = {
         trust_any_snapshot,
         mark_by_urls_alone,
         trust_any_compaction,
+        take_one_version_for_all,
+        stop_within_an_upgrade,
         trust_as_many_keys,
         trust_a_retired_member_s_revision,
     ],

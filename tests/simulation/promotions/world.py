@@ -47,7 +47,7 @@ from raftkv.server.following.switch import Switch
 from raftkv.server.settings.following import FollowSettings
 from raftkv.values import MemberId, Term
 from tests.simulation.promotions import scheduler
-from tests.simulation.promotions.cluster import Cluster, SocketlessSource
+from tests.simulation.promotions.cluster import UPGRADES, Cluster, SocketlessSource
 
 RIVAL = etcd_stop.make_mark(4, ["http://c"], 0)
 ROOMS = (Room(), Room(), Room(("m2",)), Room(("m2", "m3"), has_quorum=False))
@@ -153,7 +153,7 @@ class PrimaryClient(Client):
     """Calls of one standby, between any two of which something else happens."""
 
     def __init__(self, world: World, standby: Standby) -> None:
-        super().__init__("http://p")
+        super().__init__([*world.primary.versions] or "http://p")
         self.world = world
         self.standby = standby
         self.switching: Progress | None = None
@@ -183,6 +183,7 @@ class PrimaryClient(Client):
         world.pause(rivalry)
         world.primary = next(world.answering, world.primary)
         answer = world.ask_any_member(path, request, response)
+        answer = world.primary.answer_from(how.get("endpoint"), request, answer)
         world.pause(rivalry)
         world.happen(self.standby)
         if not world.is_quiet and world.chance.random() < 0.003:
@@ -226,6 +227,10 @@ class PrimaryClient(Client):
 class PrimarySource(SocketlessSource):
     def find_compacted(self, known: int) -> int:
         return max(known, cast(PrimaryClient, self.client).world.compacted)
+
+    def has_compacted(self, revision: int) -> bool:
+        world = cast(PrimaryClient, self.client).world
+        return super().has_compacted(revision) or revision < world.compacted
 
     def list_leases(self, read: m.ResponseHeader) -> list[int]:
         world = cast(PrimaryClient, self.client).world
@@ -396,6 +401,7 @@ class World:
         self.is_etcd = self.chance.random() < 0.5
         self.primary = Cluster(1, self.chance)
         self.primary.is_old_etcd = self.is_etcd and seed % 2 == 0
+        self.primary.versions = UPGRADES.get(seed % 16, {}) if self.is_etcd else {}
         self.compacted = 0
         """What the primary says; it keeps its history, of which copies are made here."""
         self.had_rival = False

@@ -12,6 +12,9 @@ begin again. Both end together. While only one is on, such an etcd takes writes,
 starts obeys it and leaves them out for good. So the NOSPACE of a full quota ends with the guard, too:
 etcd raises it again with the next write that does not fit.
 
+From 3.6 on, etcd obeys all alarms that are on. So an etcd in the middle of an upgrade is not stopped: a
+write that comes while only one is on would be carried out by some of its members, and refused by the others.
+
 | bits | mark |
 | --- | --- |
 | 63-48 | always ``STOP_MARK`` |
@@ -34,6 +37,7 @@ from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError
 from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.maintenance import Alarm
+from raftkv.server.following.versions import read_version
 
 ALARM: Final = m.AlarmType.CORRUPT
 KIND: Final = "CORRUPT"
@@ -44,6 +48,7 @@ _WAS_ON: Final = (
     "its alarm CORRUPT was on before: another standby took over or is trying to, or its data is "
     "damaged"
 )
+_UPGRADING: Final = "the primary has members of etcd {}, which obey alarms in different ways: finish its upgrade first"
 
 
 def make_mark(cluster_id: int, names: Iterable[str], attempt: int) -> int:
@@ -60,6 +65,18 @@ def is_mark_of(member_id: int, cluster_id: int, names: Iterable[str]) -> bool:
 def is_mark_of_id(member_id: int, cluster_id: int) -> bool:
     """Whether a standby with this ID raised the alarm, wherever clients reached it then."""
     return member_id >> 32 == make_mark(cluster_id, (), 0) >> 32
+
+
+def demand_one_release(versions: Iterable[str]) -> None:
+    """Members have to agree on what an alarm refuses. Empty versions do not count.
+
+    Raises:
+        KvClientError: they may not, as some are of an earlier release than 3.6, and others of another.
+    """
+    known = [version for version in versions if version]
+    releases = sorted({".".join(version.split(".")[:2]) for version in known})
+    if len(releases) > 1 and any(map(_NEEDS_GUARD.match, known)):
+        raise KvClientError(_UPGRADING.format(" and ".join(releases)))
 
 
 def list_stops(client: Client) -> list[Alarm]:
@@ -101,14 +118,16 @@ class StoppedEtcd:
         """Stop it; see ``make_mark``.
 
         Raises:
-            KvClientError: it did not answer, or another standby is taking over.
+            KvClientError: it did not answer, is being upgraded, or another standby is taking over.
         """
         self._client = client
         self._mark = mark
         self._alarms: list[Alarm] = []
         """Those that may be on."""
         try:
-            is_old = _NEEDS_GUARD.match(client.status().version)
+            version, storage_version = read_version(client)
+            demand_one_release((version, storage_version))  # a proxy may have hidden this member
+            is_old = _NEEDS_GUARD.match(version)
             if is_old:
                 self._raise_guard()
             self._raise(ALARM, KIND)

@@ -17,7 +17,6 @@ from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError, Unavailable
 from kvclient.archive.proxies import Stall, is_proxy
 from kvclient.archive.sparing import Due, is_lagging
-from kvclient.watches import keeps_deletions
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.lease.lessor import UNKNOWN_TTL_S
@@ -48,6 +47,7 @@ from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
 from raftkv.server.following.source import STALE, Source
 from raftkv.server.following.status import Progress
 from raftkv.server.following.users import are_older, count_changes, has_changed, read_users
+from raftkv.server.following.versions import may_withhold_deletions
 from raftkv.server.settings.following import FollowSettings
 
 LOOK_EVERY_S: Final = 1.0
@@ -264,7 +264,7 @@ class Lookout(threading.Thread):
             NotAppliedError: it has; a new copy follows.
         """
         source = self.source
-        if not self._is_etcd or keeps_deletions(source.client.status().version):
+        if not self._is_etcd or not may_withhold_deletions(source.client):
             return True
         # ``here`` was read before the primary was asked, which may have compacted again since.
         has_arrived = revision <= ask_loop(self._host, lambda: self._host.machine.kv.revision)

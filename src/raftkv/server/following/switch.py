@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from etcdwire.errors import ApiError, Code, RequestError
@@ -31,7 +32,13 @@ from raftkv.replica.state.standby import (
     read_description,
 )
 from raftkv.server.following.comparison import Histories
-from raftkv.server.following.etcd_stop import KIND, StoppedEtcd, is_mark_of, make_mark
+from raftkv.server.following.etcd_stop import (
+    KIND,
+    StoppedEtcd,
+    demand_one_release,
+    is_mark_of,
+    make_mark,
+)
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
     NOT_LEADING,
@@ -47,6 +54,7 @@ from raftkv.server.following.proposals import (
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd, UnconfirmedError, demand_prepared
 from raftkv.server.following.room import Room
 from raftkv.server.following.status import Progress
+from raftkv.server.following.versions import read_versions
 
 CATCH_UP_S: Final = 15.0
 """Less than a primary waits before it goes on by itself."""
@@ -285,6 +293,7 @@ class Switch(threading.Thread):
             self._demand_primary()
             if self._outdated:
                 raise NotAppliedError(MIXED.format(", ".join(self._outdated)))
+            demand_one_release(chain.from_iterable(read_versions(self._lookout.source.client)))
         elif status.phase in ("copying", "following"):
             is_mutual = is_successor(list_client_urls(self._host), status.other)
             raise NotAppliedError(MUTUAL if is_mutual else CHAINED.format(status.other))
