@@ -402,6 +402,8 @@ class Lookout(threading.Thread):
         confirm_leadership(self._host)  # so none is pending, and no alarm is of a later leader
         cluster_id, names = self._host.cluster_id, list_names(self._host)
         ours = [a for a in alarms if etcd_stop.is_mark_of(a.member_id, cluster_id, names)]
+        if ours:  # a guard may outlast this look
+            self._progress.switched_at_s = time.monotonic()
         may_end = may_end and ask_loop(self._host, self._may_end_stops)
         if may_end and may_be_spent and any(alarm.kind == etcd_stop.KIND for alarm in ours):
             self._progress.retirement = SPENT

@@ -40,7 +40,8 @@ class Progress:
         self.is_switching = False
         """Whether this member has stopped the primary to take over from it."""
         self.switched_at_s = now_s
-        """When the last switch ended, at the latest: that of a former leader ended before this began."""
+        """When the last switch ended, at the latest: that of a former leader ended before this began.
+        It lasts as long as looks find one of its alarms."""
         self.retired_revision = 0
         """The primary's last one, while looks find it retired in this standby's favour."""
         self.end_changes: Callable[[], None] = lambda: None
