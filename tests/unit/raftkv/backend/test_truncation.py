@@ -36,7 +36,7 @@ def is_refused(path: Path) -> bool:
 
 
 def is_readable(path: Path) -> bool:
-    command = [sys.executable, "-c", READ_ALL, str(path), os.devnull]
+    command = [sys.executable, "-c", READ_ALL, str(path), str(path.with_name("copy"))]
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
