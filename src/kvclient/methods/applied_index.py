@@ -11,14 +11,15 @@ from typing import Final
 
 from kvclient.client import Client
 from kvclient.errors import RequestError
+from kvclient.methods.versions import read_versions
 
 TEMPORARY_ROLE: Final = "raftkv:alarm-disarm"
 _REPLAYING: Final = re.compile(r"3\.[0-4]\.")
 
 
 def replays_refused_writes(client: Client) -> bool:
-    """Whether the cluster is an etcd that needs ``save_applied_index``."""
-    return bool(_REPLAYING.match(client.status().version))
+    """Whether any endpoint is an etcd that needs ``save_applied_index``."""
+    return any(_REPLAYING.match(version) for version, _ in read_versions(client))
 
 
 def save_applied_index(client: Client) -> None:

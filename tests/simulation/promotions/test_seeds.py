@@ -14,8 +14,9 @@ from etcdwire import messages as m
 from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import Message
 from kvclient.archive.phases import read_part
+from kvclient.methods import versions
 from raftkv.lease.lessor import UNKNOWN_TTL_S
-from raftkv.server.following import etcd_stop, lookout, status, switch, versions
+from raftkv.server.following import etcd_stop, lookout, status, switch
 from raftkv.server.following.lookout import Lookout
 from raftkv.server.following.proposals import (
     NotAppliedError,

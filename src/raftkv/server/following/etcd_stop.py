@@ -37,7 +37,7 @@ from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError
 from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.maintenance import Alarm
-from raftkv.server.following.versions import read_version
+from kvclient.methods.versions import read_version
 
 ALARM: Final = m.AlarmType.CORRUPT
 KIND: Final = "CORRUPT"

@@ -17,6 +17,7 @@ from etcdwire.own_services.standby import is_stop_mark
 from kvclient import KvClientError, Unavailable
 from kvclient.archive.proxies import Stall, is_proxy
 from kvclient.archive.sparing import Due, is_lagging
+from kvclient.methods.versions import may_withhold_deletions
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.lease.lessor import UNKNOWN_TTL_S
@@ -47,7 +48,6 @@ from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
 from raftkv.server.following.source import STALE, Source
 from raftkv.server.following.status import Progress
 from raftkv.server.following.users import are_older, count_changes, has_changed, read_users
-from raftkv.server.following.versions import may_withhold_deletions
 from raftkv.server.settings.following import FollowSettings
 
 LOOK_EVERY_S: Final = 1.0

@@ -20,6 +20,7 @@ from etcdwire.own_services.standby import PROMOTED_ALREADY, is_stop_mark
 from kvclient import KvClientError
 from kvclient import RequestError as Refused
 from kvclient.archive.phases import read_status
+from kvclient.methods.versions import read_versions
 from raftkv.api.v3.standby import NOT_HERE, STOP_LEFT
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import (
@@ -54,7 +55,6 @@ from raftkv.server.following.proposals import (
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd, UnconfirmedError, demand_prepared
 from raftkv.server.following.room import Room
 from raftkv.server.following.status import Progress
-from raftkv.server.following.versions import read_versions
 
 CATCH_UP_S: Final = 15.0
 """Less than a primary waits before it goes on by itself."""

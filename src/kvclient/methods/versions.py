@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdwire import messages as m
-from kvclient import Client, KvClientError
+from kvclient.client import Client
+from kvclient.errors import KvClientError
 from kvclient.watches import keeps_deletions
 
 ANSWER_S: Final = 2.0
