@@ -248,6 +248,7 @@ class AsyncClient(
                 share_s = self.timeout_s / len(self.endpoints)
                 connection = await self._connect(endpoint, share_s)
                 metadata = (*login_metadata, *NEEDS_LEADER)
+                cursor.move_to(endpoint)
                 stream = connection.open(WATCH_PATH, cursor.request(), metadata, end=False)
                 try:
                     async for body in connection.messages(stream, first_timeout_s=share_s):
@@ -260,7 +261,7 @@ class AsyncClient(
             except CompactedError as error:
                 version = ""
                 with contextlib.suppress(KvClientError):
-                    version = (await self.status()).version
+                    version = (await self.status(endpoint)).version
                 if not cursor.can_begin_there(error, version):
                     raise
                 continue

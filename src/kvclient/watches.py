@@ -64,7 +64,7 @@ class Cursor:
     """
 
     endpoint = ""
-    """Where a blocking watch has its stream."""
+    """Where the watch has its stream."""
 
     def __init__(
         self,
@@ -90,10 +90,13 @@ class Cursor:
         """The first that was not shown; 0 until it is known what "from now on" means."""
         self._fragments: list[m.Event] = []
         self._is_exact = is_exact
+        self._is_server_trusted = False
         """Whether the next request begins at the next revision itself."""
 
     def move_to(self, endpoint: str) -> None:
         """Hear where the next request goes."""
+        if self._is_server_trusted and endpoint != self.endpoint:  # members may differ in version
+            self._is_exact = self._is_server_trusted = False
         self.endpoint = endpoint
 
     def request(self) -> bytes:
@@ -105,11 +108,11 @@ class Cursor:
 
     def can_begin_there(self, error: CompactedError, version: str) -> bool:
         """Whether a refused watch can go on all the same: nothing is lost at a server that keeps the
-        deletions of the compacted revision. The next request then says so.
+        deletions of the compacted revision. The next request to that server then says so.
         """
         if self._is_exact or error.compact_revision != self.next_revision:
             return False
-        self._is_exact = keeps_deletions(version)
+        self._is_exact = self._is_server_trusted = keeps_deletions(version)
         return self._is_exact
 
     def can_go_on_in_fragments(self, error: KvClientError) -> bool:
@@ -301,7 +304,7 @@ class Watch:
 
     def _can_begin_there(self, error: CompactedError) -> bool:
         with contextlib.suppress(KvClientError):
-            return self.cursor.can_begin_there(error, self._client.status().version)
+            return self.cursor.can_begin_there(error, self._client.status(error.endpoint).version)
         return False
 
     def _stream(self) -> Iterator[m.WatchResponse | None]:

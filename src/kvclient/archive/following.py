@@ -32,7 +32,8 @@ from kvclient.client import Client
 from kvclient.connections.connection import Connection
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.following import where_now
-from kvclient.watches import CompactedError, Cursor, Watch, keeps_deletions
+from kvclient.methods.versions import may_withhold_deletions
+from kvclient.watches import CompactedError, Cursor, Watch
 
 ALL_KEYS: Final = b"\0"
 ANSWERS_MAX: Final = 64
@@ -368,7 +369,7 @@ class Following:
         self._look()
         spare_leader(self._client, self._due.revision)
         with contextlib.suppress(KvClientError):  # the watch hears of that
-            if self._tally is None and not keeps_deletions(self._client.status().version):
+            if self._tally is None and may_withhold_deletions(self._client):
                 self._tally = Tally(self._client, self._collector.next_revision - 1)
         answers = Backlog()
         watch = Watch(self._client, ALL_KEYS, ALL_KEYS)

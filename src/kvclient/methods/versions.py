@@ -26,8 +26,14 @@ def read_version(
 
 
 def read_versions(client: Client) -> Iterator[tuple[str, str]]:
-    """The same for each endpoint; both are empty for one that does not answer."""
-    yield read_version(client)
+    """The same for each endpoint; both are empty for one that does not answer.
+
+    If the first one's storage shows that no member is older than 3.6, the others are not asked.
+    """
+    version, storage_version = read_version(client)
+    yield version, storage_version
+    if storage_version and not storage_version.startswith("3.5."):
+        return
     for endpoint in [one for one in client.endpoints if one != client.preferred_endpoint]:
         try:
             yield read_version(client, endpoint, ANSWER_S)

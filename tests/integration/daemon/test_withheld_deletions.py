@@ -17,10 +17,13 @@ from kvclient import Client
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import History, list_spans
 from kvclient.archive.tally import Tally
+from kvclient.methods.applied_index import replays_refused_writes
+from kvclient.methods.versions import may_withhold_deletions
 from raftkvctl.past.live_history import ALL_KEYS, read_changes
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_of, wait_equal
 from tests.kit.servers import Cluster, command_of
+from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
 pytestmark = pytest.mark.skipif(not command_of("etcd"), reason="no etcd")
@@ -73,6 +76,21 @@ def test_an_archiver_that_lags(puts: list[bytes], tmp_path: Path) -> None:
         client.compact(revision, physical=True)
         archiver.send_signal(signal.SIGCONT)
         check(archiver, client, changes, revision)
+
+
+def test_a_member_that_was_upgraded_does_not_vouch_for_the_others(tmp_path: Path) -> None:
+    with (
+        Cluster("etcd", tmp_path) as cluster,
+        Switchboard(cluster.endpoints[0]) as upgraded,
+        Switchboard(cluster.endpoints[0]) as other,
+        cluster.client([upgraded.url, other.url]) as client,
+    ):
+        upgraded.claim_version("3.5.21")
+        assert may_withhold_deletions(client)
+        assert replays_refused_writes(client)
+        other.claim_version("3.5.16")
+        assert not may_withhold_deletions(client)
+        assert not replays_refused_writes(client)
 
 
 @pytest.mark.parametrize("puts", [[], [b"new"]])

@@ -65,6 +65,20 @@ def test_a_server_that_keeps_deletions_may_begin_at_the_compacted_revision() -> 
     assert not Cursor("k", start_revision=7).can_begin_there(refuse(cursor, 8), "3.7.4")
 
 
+def test_another_server_is_not_known_to_keep_deletions() -> None:
+    cursor = Cursor("k", start_revision=7)
+    cursor.move_to("http://new")
+    assert cursor.can_begin_there(refuse(cursor, 7), "3.5.16")
+    cursor.move_to("http://new")
+    assert start_of(cursor) == 7
+    cursor.move_to("http://old")
+    assert start_of(cursor) == 6
+    comparing = Cursor("k", start_revision=7, is_exact=True)
+    for endpoint in ("http://new", "http://old"):
+        comparing.move_to(endpoint)
+        assert start_of(comparing) == 7
+
+
 @pytest.mark.parametrize(
     ("version", "is_kept"),
     [
