@@ -151,7 +151,13 @@ def test_other_stores_take_over_in_a_lower_layer_and_behind_links(
             assert found == acknowledged, step
 
 
-OPEN_AS_OWNER = """
+LOAD_LMDB = """
+import lmdb, tempfile
+with tempfile.TemporaryDirectory() as scratch:
+    lmdb.open(scratch).close()
+"""
+"""It imports a module at its first use, and the checkout may be closed to another user."""
+OPEN_AS_OWNER = f"""{LOAD_LMDB}
 import os, pathlib, sys
 from raftkv.backend.environment import Environment
 store = pathlib.Path(sys.argv[1])
@@ -186,7 +192,7 @@ def test_root_inspects_a_directory_and_its_owner_opens_it(kind: str) -> None:
         subprocess.run(opened, env=environment, check=True, timeout=30)
 
 
-START_AS_NOBODY = """
+START_AS_NOBODY = f"""{LOAD_LMDB}
 import os, pwd, sys
 from raftkv.server import main
 os.setuid(pwd.getpwnam("nobody").pw_uid)
