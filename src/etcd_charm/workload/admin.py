@@ -19,10 +19,14 @@ from etcdwire import messages
 from etcdwire.errors import NOT_CAPABLE
 from etcdwire.own_services.standby import LEADER_ONLY
 from kvclient import Client, ClientTLS, KvClientError, Member, RequestError, prefix_end
-from kvclient.methods.promotion import promote_standby
+from kvclient.methods.promotion import is_unanswered, is_unbegun, promote_standby
 
 PROMOTE_TIMEOUT_S = 60.0
 """The primary stops taking writes, and what is missing arrives."""
+MAY_TAKE_OVER = (
+    "{}: the request was sent, so this cluster may have taken over or may still take over, also after a "
+    "restart. See juju status, and do not let the primary go on yourself"
+)
 PROMOTE_PAUSE_S = 0.5
 CHANGE_TIMEOUT_S = 5.0
 """A membership change passes through Raft, maybe behind an election."""
@@ -82,7 +86,7 @@ class Admin:
         """Take over from the cluster that is followed; return the last revision of its data.
 
         Raises:
-            Retry: not done; says why.
+            Retry: not done, or not known to be; says why.
         """
         answers = cluster_view.ask_all(urls, lambda url: self._ask(url, cluster_view.read_standby))
         readers = [url for url, answer in answers.items() if answer and answer.is_reader]
@@ -92,7 +96,9 @@ class Admin:
                 with self._connect(url, PROMOTE_TIMEOUT_S) as client:
                     return promote_standby(client, answers.get(url), force=force).revision
             except KvClientError as error:
-                problem = PLAIN.get(error.message) or cluster_view.reword(error.message)
+                problem = _describe_failed_promotion(error)
+                if not is_unbegun(error):  # no other member can say what became of it
+                    break
         raise Retry(problem)
 
     def add_learner(self, urls: Sequence[str], peer_url: str) -> None:
@@ -228,6 +234,13 @@ class Admin:
             except KvClientError as error:
                 problem = PLAIN.get(error.message.removeprefix("etcdserver: "), str(error))
         raise Retry(problem)
+
+
+def _describe_failed_promotion(error: KvClientError) -> str:
+    text = cluster_view.reword(error.message)
+    return PLAIN.get(error.message) or (
+        MAY_TAKE_OVER.format(text) if is_unanswered(error) else text
+    )
 
 
 def order_urls(view: ClusterView | None) -> tuple[str, ...]:

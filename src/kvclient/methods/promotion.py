@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from etcdwire.errors import Code
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import decode
-from kvclient.errors import KvClientError, LoginError, RequestError
+from kvclient.errors import KvClientError, LoginError, RequestError, Unavailable
 
 if TYPE_CHECKING:
     from kvclient.client import Client
@@ -51,6 +51,18 @@ def promote_standby(
         if is_promoted:
             text = f"raftkv: {m.PROMOTED_ALREADY.format(now.promoted_at)}"
         raise RequestError(error.code, text, error.endpoint) from None
+
+
+def is_unbegun(error: KvClientError) -> bool:
+    """Whether the member has done nothing, so that another one may be asked."""
+    is_unsent = isinstance(error, Unavailable) and not error.is_ambiguous
+    return is_unsent or error.message == m.LEADER_ONLY
+
+
+def is_unanswered(error: KvClientError) -> bool:
+    """Whether the request may take effect, and no standby has said what became of it."""
+    is_ambiguous = isinstance(error, Unavailable) and error.is_ambiguous
+    return is_ambiguous and "this standby" not in error.message.lower()
 
 
 def _is_planned(before: m.StandbyStatusResponse, now: m.StandbyStatusResponse) -> bool:

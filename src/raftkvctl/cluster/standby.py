@@ -15,7 +15,7 @@ from etcdwire.errors import Code
 from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, RequestError, Unavailable
-from kvclient.methods.promotion import promote_standby
+from kvclient.methods.promotion import is_unanswered, is_unbegun, promote_standby
 from raftkv.server.following.calls import call_when_prepared
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
@@ -176,8 +176,7 @@ def _ask_reader(
             with _connect_once(patient, reader.url) as client:
                 return ask(client, reader.part)
         except KvClientError as error:
-            is_undone = isinstance(error, Unavailable) and not error.is_ambiguous
-            if not (is_undone or error.message == m.LEADER_ONLY) or time.monotonic() > deadline:
+            if not is_unbegun(error) or time.monotonic() > deadline:
                 raise
         time.sleep(RETRY_S)
         first = next(_ask_each(options, (first.url, *options.endpoints), first.cluster_id), first)
@@ -245,7 +244,7 @@ def _explain_unanswered(advice: str) -> Iterator[None]:
     try:
         yield
     except Unavailable as error:
-        if not error.is_ambiguous or "this standby" in error.message.lower():
+        if not is_unanswered(error):
             raise
         text = f"{error.message}: {advice}"
         raise Unavailable(text, error.endpoint, is_ambiguous=True) from None

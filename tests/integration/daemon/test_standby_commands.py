@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from kvclient import Client
+from etcd_charm.cluster.errors import Retry
+from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.machine.paths import Paths
+from kvclient import Client, ClientTLS
 from kvclient.archive.phases import read_part
 from raftkvctl.__main__ import run
 from raftkvctl.cluster import standby as commands
@@ -124,6 +127,17 @@ def test_a_promotion_without_an_answer_may_take_effect(
         board.switch(cluster.endpoints[0], when=lambda sent: b"Promote" in sent)
         assert run(["--endpoints", board.url, "standby", "promote"]) == 1
         assert "may still take over" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("others_count", [0, 1])
+def test_the_charm_says_so_too_and_asks_no_other_member(tmp_path: Path, others_count: int) -> None:
+    """It asks all in turn if none is known to read the primary."""
+    admin = Admin(Paths(charm=tmp_path, root=tmp_path))
+    admin.tls = ClientTLS()
+    with Cluster("raftkv", tmp_path) as cluster, Switchboard(cluster.endpoints[0]) as board:
+        board.switch(cluster.endpoints[0], when=lambda sent: b"Promote" in sent)
+        with pytest.raises(Retry, match="may still take over"):
+            admin.promote_standby([board.url, *cluster.endpoints[:others_count]], force=False)
 
 
 def test_a_promotion_that_is_refused_during_a_copy_takes_no_effect(
