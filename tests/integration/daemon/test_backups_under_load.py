@@ -208,13 +208,37 @@ def test_a_follower_catches_up_before_it_writes_a_snapshot(tmp_path: Path, step:
             assert save_keys(client, tmp_path / "snapshot.db") == keys
 
 
-def test_a_member_without_a_quorum_saves_what_it_has(tmp_path: Path) -> None:
+def test_a_new_leader_commits_before_it_writes_a_snapshot(tmp_path: Path) -> None:
+    """It learns what was acknowledged only once its follower has caught up, here over a slow link."""
+    keys: list[bytes] = []
+    with RelayedCluster("raftkv", tmp_path) as cluster:
+        former, heir, lagging = cluster.members
+        cluster.lead(former)
+        lagging.stop()
+        with cluster.client([former.client_url]) as client:
+            for _ in range(300):
+                keys.append(b"%d" % len(keys))
+                client.put(keys[-1], os.urandom(64 << 10))
+            cluster.relays.conditions.distances_s[former.name, heir.name] = 0.3
+            put_some(client, keys, 1)
+        heir.kill()
+        former.kill()
+        cluster.relays.conditions.delay_s = 0.02
+        heir.start()
+        lagging.start()
+        with cluster.client([heir.client_url]) as client:
+            wait_for(lambda: client.status().leader_id, 30, "it leads")
+            assert save_keys(client, tmp_path / "snapshot.db") == keys
+
+
+@pytest.mark.parametrize("role", ["follower", "leader"])
+def test_a_member_without_a_quorum_saves_what_it_has(tmp_path: Path, role: str) -> None:
     keys: list[bytes] = []
     with Cluster("raftkv", tmp_path, 3) as cluster:
-        leader, survivor, other = cluster.members
-        cluster.lead(leader)
+        survivor, *others = cluster.members
+        cluster.lead(survivor if role == "leader" else others[-1])
         with cluster.client([survivor.client_url]) as client:
             put_some(client, keys, 20)
-            other.kill()
-            leader.kill()
+            for other in others:
+                other.kill()
             assert save_keys(client, tmp_path / "snapshot.db") == keys

@@ -1,7 +1,8 @@
 """``Maintenance.Snapshot``: a consistent snapshot as a stream, never more than the client takes.
 
-The member first catches up, as for a linearizable read: after a start its state may be days old. Without
-a quorum it writes what it has, which may be all that is left of the cluster.
+The member first catches up, as for a linearizable read: after a start its state may be days old. So does
+a new leader, which knows what was acknowledged only once a majority has its log. Without a leader a member
+writes what it has, which may be all that is left of the cluster.
 
 It writes the whole file before it sends any, which takes minutes for a large store. Meanwhile it sends
 answers without bytes: clients and load balancers give up on a silent stream.
@@ -31,8 +32,8 @@ UNREAD_MAX_S: Final = 600
 """Each call keeps a copy of the store on the disk: backup jobs that hang would fill it."""
 UNREAD: Final = f"raftkv: the snapshot was not read for {UNREAD_MAX_S} s: ask for a new one"
 ROUNDS_MAX: Final = 60
-"""Reads, of two election timeouts each, for which a member tries to catch up with its leader."""
-BEHIND: Final = "raftkv: this member is behind its leader: try again later, or ask the leader"
+"""Reads, of two election timeouts each, for which a member tries to catch up."""
+BEHIND: Final = "raftkv: this member has not caught up: try again later, or ask the leader"
 
 
 def snapshot(host: Host, stream: OutStream, caller: Caller) -> None:
@@ -50,7 +51,7 @@ class _Transfer:
         self._auth_revision = host.machine.auth.revision
         self._is_waiting = True
         self._rounds_count = 0
-        self._was_following = False
+        self._had_leader = False
         """When the last read began; a moment without a leader is no lost quorum."""
         self._give_up: Callable[[], object] = lambda: None
 
@@ -60,11 +61,11 @@ class _Transfer:
 
     def _catch_up(self) -> None:
         self._rounds_count += 1
-        self._was_following = self._is_following()
+        self._had_leader = self._has_leader()
         self._host.read(self)
 
-    def _is_following(self) -> bool:
-        return self._host.leader_id not in (NO_MEMBER, self._host.member_id)
+    def _has_leader(self) -> bool:
+        return self._host.leader_id != NO_MEMBER
 
     def applied(self, result: object) -> None:
         """Never called for a read."""
@@ -76,7 +77,7 @@ class _Transfer:
 
     def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
         """This member is still behind, or has no quorum."""
-        if not (self._was_following or self._is_following()):
+        if not (self._had_leader or self._has_leader()):
             self.ready()
         elif self._rounds_count < ROUNDS_MAX and self._stream.is_open:
             self._catch_up()

@@ -1,4 +1,4 @@
-"""A member that is behind its leader writes no snapshot; one without a quorum writes what it has."""
+"""A member that has not caught up writes no snapshot; one without a quorum writes what it has."""
 
 from itertools import product
 from unittest.mock import Mock
@@ -25,20 +25,21 @@ def begin(leader_id):
 
 
 @pytest.mark.parametrize(("first", "second"), list(product([NO_MEMBER, OWN, OTHER], repeat=2)))
-def test_a_member_goes_on_waiting_if_it_has_followed_a_leader(first, second):
+def test_a_member_goes_on_waiting_if_it_has_had_a_leader(first, second):
     host, reads, _ = begin(first)
     assert not host.export_snapshot.called
     host.leader_id = second
     reads.pop().rejected(OVERDUE)
-    if OTHER in (first, second):
+    if (first, second) != (NO_MEMBER, NO_MEMBER):
         assert not host.export_snapshot.called
         reads.pop().ready()
     host.export_snapshot.assert_called_once()
     assert not reads
 
 
-def test_a_member_that_stays_behind_says_so():
-    host, reads, stream = begin(OTHER)
+@pytest.mark.parametrize("leader_id", [OWN, OTHER])
+def test_a_member_that_stays_behind_says_so(leader_id):
+    host, reads, stream = begin(leader_id)
     for _ in range(ROUNDS_MAX):
         reads.pop().rejected(OVERDUE)
     assert stream.error.message == BEHIND
