@@ -6,13 +6,16 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdwire import messages as m
+from etcdwire.errors import Code
 from kvclient.client import Client
-from kvclient.errors import KvClientError
+from kvclient.errors import KvClientError, RequestError
 from kvclient.watches import keeps_deletions
 
 ANSWER_S: Final = 2.0
 """A member that is down keeps nobody waiting for longer."""
 _STATUS: Final = b"/etcdserverpb.Maintenance/Status"
+_DOWNGRADE: Final = b"/etcdserverpb.Maintenance/Downgrade"
+_NOT_ALL_UPGRADED: Final = (Code.UNIMPLEMENTED, Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION)
 
 
 def read_version(
@@ -44,3 +47,22 @@ def read_versions(client: Client) -> Iterator[tuple[str, str]]:
 def may_withhold_deletions(client: Client) -> bool:
     """Whether any endpoint may serve a watch without the deletions of a compacted revision."""
     return not all(version and keeps_deletions(version) for version, _ in read_versions(client))
+
+
+def may_have_members_of_3_4(client: Client) -> bool:
+    """Whether any member may run etcd 3.4, even one that is down or no endpoint.
+
+    A member of 3.5 tells the version of its cluster only by validating a downgrade, which changes
+    nothing. The target 3.4 is valid once all members have run 3.5.
+    """
+    version, _ = read_version(client)
+    if not version.startswith("3.5."):
+        return version.startswith("3.4.")
+    request = m.DowngradeRequest(m.DowngradeAction.VALIDATE, "3.4")
+    try:
+        client.call(_DOWNGRADE, request, m.DowngradeResponse)
+    except RequestError as error:
+        if error.code not in _NOT_ALL_UPGRADED:
+            raise
+        return True
+    return False

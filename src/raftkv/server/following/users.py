@@ -8,6 +8,8 @@ from etcdwire import messages as m
 from etcdwire.errors import AUTH_FAILED, AUTH_NOT_ENABLED, Code
 from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
 from kvclient import Client, RequestError
+from kvclient.archive.phases import read_status
+from kvclient.methods.versions import may_have_members_of_3_4
 from raftkv.auth.state import ROOT, AuthState
 from raftkv.bbolt.reader import Database
 from raftkv.server.following.comparison import READ_BYTES_MAX
@@ -22,7 +24,10 @@ def count_changes(client: Client) -> tuple[int, bool] | None:
     """(auth revision, whether auth is on), as a quorum confirms; None for etcd 3.4, which does not say.
 
     The pair grows with each change: etcd switches auth on without a new revision.
+    etcd 3.5 writes the question into its log, and each member of 3.4 that applies it exits.
     """
+    if read_status(client) is None and may_have_members_of_3_4(client):
+        return None
     try:
         status = client.auth_status()
     except RequestError as error:
