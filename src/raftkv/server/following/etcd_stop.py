@@ -48,7 +48,10 @@ _WAS_ON: Final = (
     "its alarm CORRUPT was on before: another standby took over or is trying to, or its data is "
     "damaged"
 )
-_UPGRADING: Final = "the primary has members of etcd {}, which obey alarms in different ways: finish its upgrade first"
+_UPGRADING: Final = (
+    "the primary may have members of etcd {}, which obey alarms in different ways: finish its upgrade "
+    "first, and start or remove any member that has never run"
+)
 
 
 def make_mark(cluster_id: int, names: Iterable[str], attempt: int) -> int:
