@@ -63,7 +63,7 @@ def test_a_standby_grants_nothing_for_it(old: Cluster, tmp_path: Path) -> None:
     with standby_of(old, tmp_path / "standby", 1, *flags) as standby:
         wait_for(lambda: promote(standby) == 0, 60, "it takes over")
         check_rights(standby.endpoints[0])
-    assert count_downloads(old) == 1
+    assert count_downloads(old) == 2, "one for the copy, and one for passwords"
 
 
 @needs_etcd

@@ -83,7 +83,7 @@ def pair(engine: str, folder: Path, login: str) -> Iterator[tuple[Cluster, Clust
 def test_a_standby_asks_for_users_when_its_primary_does(
     engine: str, login: str, tmp_path: Path
 ) -> None:
-    """Nothing else changes, and a snapshot is fetched for a change only."""
+    """Nothing else changes, and only etcd 3.4 has to send a snapshot without a change."""
     with pair(engine, tmp_path, login) as (primary, standby):
         for is_enabled in (True, False, True):
             with primary.client(**ROOT) as source:
@@ -93,8 +93,23 @@ def test_a_standby_asks_for_users_when_its_primary_does(
                 assert client.auth_status().enabled == is_enabled
         before = count_downloads(primary)
         wait_for(lambda: promote(standby) == 0, 20, "it takes over")
-        assert count_downloads(primary) == before
+        assert count_downloads(primary) == before + (engine == "etcd")
         assert "auth store is old" not in standby.members[0].log.read_text()
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_promotion_brings_a_password_that_changed_alone(engine: str, tmp_path: Path) -> None:
+    with pair(engine, tmp_path, "password") as (primary, standby):
+        with primary.client(**ROOT) as source:
+            source.user_add("ann", "old")
+            source.user_grant_role("ann", "root")
+            source.auth_enable()
+        wait_for(lambda: promote(standby, "--dry-run") == 0, 20, "it has the users")
+        with primary.client(**ROOT) as source:
+            source.user_change_password("ann", "new")
+        wait_for(lambda: promote(standby) == 0, 20, "it takes over")
+        with standby.client(username="ann", password="new") as client:
+            client.put("b", "2")
 
 
 @pytest.mark.parametrize("engine", ENGINES)

@@ -187,6 +187,11 @@ def trust_any_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lookout, "are_older", lambda *_: False)
 
 
+def leave_passwords_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A promotion trusts the looks at an etcd that does not count changes of users."""
+    monkeypatch.setattr(Lookout, "bring_passwords", lambda _: None)
+
+
 def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
     """The status of a member that calls itself retired counts as a linearizable read."""
     read_header = Source.read_header
@@ -204,6 +209,7 @@ LUCKY_SEEDS = {
     overlook_a_late_break: 48,
     trust_any_snapshot: 177,
     mark_by_urls_alone: 71,
+    leave_passwords_behind: 82,
 }
 """Tried first, to save time; after a change to the stories the others have to find the bug."""
 
@@ -229,6 +235,7 @@ LUCKY_SEEDS = {
         pytest.param(partial(trust_any_member, StandbyStatusResponse), id="trust_any_status"),
         pytest.param(partial(trust_any_member, m.LeaseLeasesResponse), id="trust_any_leases"),
         trust_any_snapshot,
+        leave_passwords_behind,
         mark_by_urls_alone,
         trust_any_compaction,
         take_one_version_for_all,

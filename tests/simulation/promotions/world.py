@@ -23,7 +23,12 @@ from typing import Any, TypeVar, cast
 from etcdwire import messages as m
 from etcdwire.changes.rows import key_of, origin_of
 from etcdwire.errors import ApiError, Code
-from etcdwire.messages_auth import AuthRoleAddRequest, HeaderOnly
+from etcdwire.messages_auth import (
+    AuthRoleAddRequest,
+    AuthUserAddRequest,
+    AuthUserChangePasswordRequest,
+    HeaderOnly,
+)
 from etcdwire.own_services.standby import SERVICE, is_stop_mark
 from etcdwire.protobuf import Message, decode
 from kvclient import Client, KvClientError, RequestError, Unavailable
@@ -437,6 +442,8 @@ class World:
         self.stale = StaleMember(self.primary, self.chance)
         self.stale_share = self.chance.choice([0, 0.1, 0.4])
         """Of the calls, that a load balancer gives to that member."""
+        self.has_user = seed % 8 in (2, 5) and not (self.is_etcd and self.stale_share)
+        """Not where an etcd's snapshot may be out of date: 3.4 does not tell."""
 
     def ask_any_member(self, path: bytes, request: Message, response: type[R]) -> R:
         answer = None
@@ -478,6 +485,8 @@ class World:
             self.retire_for(self.chance.choice(self.standbys).cluster)
             self.stale.catch_up()
             self.primary.apply(encode_standby(StandbyCommand(StandbyOp.PROMOTE, is_forced=True)))
+        if self.has_user:
+            self.change_password()
         for _ in range(STEPS):
             self.write()
             self.grant()
@@ -619,6 +628,17 @@ class World:
             self.primary.ask(b"/etcdserverpb.Auth/RoleAdd", AuthRoleAddRequest(name), HeaderOnly)
             self.roles.add(name)
 
+    def change_password(self) -> None:
+        """That alone, once the standbys have its user."""
+        added = AuthUserAddRequest("ann", hashedPassword="b2xk")
+        self.primary.ask(b"/etcdserverpb.Auth/UserAdd", added, HeaderOnly)
+        self.is_quiet = True
+        for standby in self.standbys:
+            standby.look()
+        self.is_quiet = False
+        changed = AuthUserChangePasswordRequest("ann", hashedPassword="bmV3")
+        self.primary.ask(b"/etcdserverpb.Auth/UserChangePassword", changed, HeaderOnly)
+
     def wait(self) -> None:
         self.now_s += self.chance.choice([1, HAND_OVER_S + 1])
         self.part.tick()
@@ -660,6 +680,7 @@ class World:
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases
         assert writable[0].machine.auth.roles.keys() - {TEMPORARY_ROLE} == self.roles
+        assert writable[0].machine.auth.users == self.primary.machine.auth.users
         self.promotions = writable[0] is not self.primary
         if self.promotions and self.primary.is_old_etcd:
             self.fill(self.primary)

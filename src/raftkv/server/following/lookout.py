@@ -47,7 +47,13 @@ from raftkv.server.following.proposals import (
 from raftkv.server.following.raftkvd_stop import StoppedRaftkvd
 from raftkv.server.following.source import STALE, Source
 from raftkv.server.following.status import Progress
-from raftkv.server.following.users import are_older, count_changes, has_changed, read_users
+from raftkv.server.following.users import (
+    are_older,
+    count_changes,
+    has_changed,
+    needs_snapshot_for_passwords,
+    read_users,
+)
 from raftkv.server.settings.following import FollowSettings
 
 LOOK_EVERY_S: Final = 1.0
@@ -193,6 +199,17 @@ class Lookout(threading.Thread):
                     self._progress.note_rest(asked_at_s, str(error))
                     raise
                 self._progress.note_rest(asked_at_s, "")
+
+    def bring_passwords(self) -> None:
+        """Replicate those that no look finds, as the primary does not count their changes."""
+        with self._progress.turn:
+            here = ask_loop(self._host, self._read_here)
+            if here.is_following and needs_snapshot_for_passwords(self.source.client, here.auth):
+                users = self._fetch_users(here)
+                # A proxy may have given the call to a member that is out of date.
+                if not are_older(users, (here.auth.revision, here.auth.enabled)):
+                    command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
+                    self._bring(here, command, is_whole=True)
 
     def _leave_lagging(self, here: _Here, revision: int) -> None:
         """Have changes taken from another member, if they are overdue because this one lacks them."""

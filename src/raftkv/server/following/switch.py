@@ -294,6 +294,7 @@ class Switch(threading.Thread):
             if self._outdated:
                 raise NotAppliedError(MIXED.format(", ".join(self._outdated)))
             demand_one_release(chain.from_iterable(read_versions(self._lookout.source.client)))
+            self._lookout.bring_passwords()
         elif status.phase in ("copying", "following"):
             is_mutual = is_successor(list_client_urls(self._host), status.other)
             raise NotAppliedError(MUTUAL if is_mutual else CHAINED.format(status.other))

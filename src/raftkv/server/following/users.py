@@ -21,7 +21,7 @@ _AUTHENTICATE = b"/etcdserverpb.Auth/Authenticate"
 
 
 def count_changes(client: Client) -> tuple[int, bool] | None:
-    """(auth revision, whether auth is on), as a quorum confirms; None for etcd 3.4, which does not say.
+    """(auth revision, whether auth is on), as a quorum confirms; None for etcd 3.4 or its proxy.
 
     The pair grows with each change: etcd switches auth on without a new revision.
     etcd 3.5 writes the question into its log, and each member of 3.4 that applies it exits.
@@ -58,6 +58,16 @@ def has_changed(client: Client, auth: AuthState, *, is_doubted: bool = False) ->
         return is_counted or (is_doubted and _has_other_rights(client, auth))
     client.log_in_again()
     return _asks_for_users(client) != auth.enabled or _has_other_rights(client, auth)
+
+
+def needs_snapshot_for_passwords(client: Client, auth: AuthState) -> bool:
+    """Whether ``has_changed`` overlooks a new password, and a snapshot is quickly fetched.
+
+    That of an etcd is as large as its file, however little of that is in use.
+    """
+    if not auth.users or count_changes(client) is not None:
+        return False
+    return client.status().db_size_bytes <= READ_BYTES_MAX
 
 
 def _has_other_rights(client: Client, auth: AuthState) -> bool:
