@@ -33,7 +33,7 @@ UNREAD_MAX_S: Final = 600
 UNREAD: Final = f"raftkv: the snapshot was not read for {UNREAD_MAX_S} s: ask for a new one"
 ROUNDS_MAX: Final = 60
 """Reads, of two election timeouts each, for which a member tries to catch up."""
-BEHIND: Final = "raftkv: this member has not caught up: try again later, or ask the leader"
+BEHIND: Final = "raftkv: this member has not caught up: try again later, or ask another one"
 
 
 def snapshot(host: Host, stream: OutStream, caller: Caller) -> None:
