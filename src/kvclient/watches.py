@@ -90,8 +90,9 @@ class Cursor:
         """The first that was not shown; 0 until it is known what "from now on" means."""
         self._fragments: list[m.Event] = []
         self._is_exact = is_exact
-        self._is_server_trusted = False
         """Whether the next request begins at the next revision itself."""
+        self._is_server_trusted = False
+        """Whether that is so because of this endpoint's version."""
 
     def move_to(self, endpoint: str) -> None:
         """Hear where the next request goes."""
