@@ -15,6 +15,7 @@ from kvclient.archive.changes import pull_changes
 from raftkv.auth.state import AuthState
 from raftkv.disk_answers import allocate, free_bytes
 from raftkv.server.following import users
+from raftkv.server.following.comparison import READ_BYTES_MAX
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import (
     ROOT,
@@ -99,8 +100,11 @@ def test_a_standby_asks_for_users_when_its_primary_does(
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_promotion_brings_a_password_that_changed_alone(engine: str, tmp_path: Path) -> None:
+    """Also from a store that is too large to be compared after a break."""
     with pair(engine, tmp_path, "password") as (primary, standby):
         with primary.client(**ROOT) as source:
+            for number in range(READ_BYTES_MAX // 2**20 + 1):
+                source.put(f"large/{number}", bytes(2**20))
             source.user_add("ann", "old")
             source.user_grant_role("ann", "root")
             source.auth_enable()

@@ -61,13 +61,8 @@ def has_changed(client: Client, auth: AuthState, *, is_doubted: bool = False) ->
 
 
 def needs_snapshot_for_passwords(client: Client, auth: AuthState) -> bool:
-    """Whether ``has_changed`` overlooks a new password, and a snapshot is quickly fetched.
-
-    That of an etcd is as large as its file, however little of that is in use.
-    """
-    if not auth.users or count_changes(client) is not None:
-        return False
-    return client.status().db_size_bytes <= READ_BYTES_MAX
+    """Whether ``has_changed`` overlooks a new password."""
+    return bool(auth.users) and count_changes(client) is None
 
 
 def _has_other_rights(client: Client, auth: AuthState) -> bool:
