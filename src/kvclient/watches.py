@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import re
 import time
 from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Final
@@ -20,6 +19,7 @@ from kvclient.connections.login import is_ended
 from kvclient.connections.resumption import LoginEndedError, Resumption
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.answers import Metadata
+from kvclient.releases import keeps_deletions, orders_progress
 from kvclient.text import Text, as_bytes
 
 if TYPE_CHECKING:
@@ -166,35 +166,6 @@ def is_too_large(error: KvClientError) -> bool:
     """Whether gRPC refused to carry an answer: etcd sends up to 2 GiB, a proxy may allow less."""
     is_exhausted = isinstance(error, RequestError) and error.code == Code.RESOURCE_EXHAUSTED
     return is_exhausted and "large" in error.message
-
-
-def keeps_deletions(version: str) -> bool:
-    """Whether a server has the deletions of the revision at which it was compacted."""
-    numbers = _numbers_of(version)
-    return numbers >= (3, 5, 16) or (3, 4, 34) <= numbers < (3, 5)
-
-
-def orders_progress(version: str) -> bool:
-    """Whether a server answers a request for progress only after all events up to there.
-
-    Up to etcd 3.4.24 and 3.5.7 the answer may overtake them.
-    """
-    numbers = _numbers_of(version)
-    return numbers >= (3, 5, 8) or (3, 4, 25) <= numbers < (3, 5)
-
-
-def defers_progress(version: str) -> bool:
-    """Whether a server that ``orders_progress`` may never answer.
-
-    Up to etcd 3.4.30 and 3.5.12 a request that finds the watch behind waits for its next event, and
-    later ones are ignored.
-    """
-    numbers = _numbers_of(version)
-    return (3, 4, 25) <= numbers < (3, 4, 31) or (3, 5, 8) <= numbers < (3, 5, 13)
-
-
-def _numbers_of(version: str) -> tuple[int, ...]:
-    return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
 
 
 def _revision(event: m.Event) -> int:

@@ -5,21 +5,20 @@ applies the later entries again. Once an alarm has ended, that member alone woul
 that all had refused.
 """
 
-import re
 from contextlib import suppress
 from typing import Final
 
 from kvclient.client import Client
 from kvclient.errors import RequestError
 from kvclient.methods.versions import read_versions
+from kvclient.releases import is_before
 
 TEMPORARY_ROLE: Final = "raftkv:alarm-disarm"
-_REPLAYING: Final = re.compile(r"3\.[0-4]\.")
 
 
 def replays_refused_writes(client: Client) -> bool:
     """Whether any endpoint is an etcd that needs ``save_applied_index``."""
-    return any(_REPLAYING.match(version) for version, _ in read_versions(client))
+    return any(is_before(version, 3, 5) for version, _ in read_versions(client))
 
 
 def save_applied_index(client: Client) -> None:

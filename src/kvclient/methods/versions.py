@@ -9,7 +9,7 @@ from etcdwire import messages as m
 from etcdwire.errors import Code
 from kvclient.client import Client
 from kvclient.errors import KvClientError, RequestError
-from kvclient.watches import keeps_deletions
+from kvclient.releases import is_before, keeps_deletions, parse_version
 
 ANSWER_S: Final = 2.0
 """A member that is down keeps nobody waiting for longer."""
@@ -35,7 +35,7 @@ def read_versions(client: Client) -> Iterator[tuple[str, str]]:
     """
     version, storage_version = read_version(client)
     yield version, storage_version
-    if storage_version and not storage_version.startswith("3.5."):
+    if storage_version and not is_before(storage_version, 3, 6):
         return
     for endpoint in [one for one in client.endpoints if one != client.preferred_endpoint]:
         try:
@@ -56,8 +56,8 @@ def may_have_members_of_3_4(client: Client) -> bool:
     nothing. The target 3.4 is valid once all members have run 3.5.
     """
     version, _ = read_version(client)
-    if not version.startswith("3.5."):
-        return version.startswith("3.4.")
+    if parse_version(version)[:2] != (3, 5):
+        return is_before(version, 3, 5)
     request = m.DowngradeRequest(m.DowngradeAction.VALIDATE, "3.4")
     try:
         client.call(_DOWNGRADE, request, m.DowngradeResponse)

@@ -17,7 +17,8 @@ from kvclient import Client, KvClientError, RequestError
 from kvclient.archive.proxies import STALL_S, draw_range_end, is_proxy
 from kvclient.errors import is_compacted
 from kvclient.following import where_now
-from kvclient.watches import CompactedError, Cursor, Watch, defers_progress, orders_progress
+from kvclient.releases import defers_progress, orders_progress
+from kvclient.watches import CompactedError, Cursor, Watch
 
 PAGE_KEYS: Final = 10_000
 """Few pages: for each of them the server counts all keys that follow."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable, Sequence
 from functools import cache, partial
 from typing import Any
@@ -56,7 +55,7 @@ def let_deletions_pass(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def raise_no_guard(monkeypatch: pytest.MonkeyPatch) -> None:
     """The full quota of an old etcd takes the place of the alarm that stops it."""
-    monkeypatch.setattr(etcd_stop, "_NEEDS_GUARD", re.compile("none"))
+    monkeypatch.setattr(etcd_stop, "_needs_guard", lambda _: False)
 
 
 def leave_the_alarm(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,13 +6,11 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
+from kvclient.releases import defers_progress, keeps_deletions, orders_progress
 from kvclient.watches import (
     ALL_WATCHES,
     CompactedError,
     Cursor,
-    defers_progress,
-    keeps_deletions,
-    orders_progress,
 )
 
 

@@ -26,7 +26,6 @@ write that comes while only one is on would be carried out by some of its member
 from __future__ import annotations
 
 import contextlib
-import re
 import zlib
 from collections.abc import Collection, Iterable
 from typing import Final
@@ -38,11 +37,11 @@ from kvclient import Client, KvClientError
 from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.maintenance import Alarm
 from kvclient.methods.versions import read_version
+from kvclient.releases import is_before
 
 ALARM: Final = m.AlarmType.CORRUPT
 KIND: Final = "CORRUPT"
 GUARD_KIND: Final = "NOSPACE"
-_NEEDS_GUARD: Final = re.compile(r"3\.[0-5]\.")
 _ALARM: Final = b"/etcdserverpb.Maintenance/Alarm"
 _WAS_ON: Final = (
     "its alarm CORRUPT was on before: another standby took over or is trying to, or its data is "
@@ -70,6 +69,10 @@ def is_mark_of_id(member_id: int, cluster_id: int) -> bool:
     return member_id >> 32 == make_mark(cluster_id, (), 0) >> 32
 
 
+def _needs_guard(version: str) -> bool:
+    return is_before(version, 3, 6)
+
+
 def demand_one_release(versions: Iterable[str]) -> None:
     """Members have to agree on what an alarm refuses. Empty versions do not count.
 
@@ -78,7 +81,7 @@ def demand_one_release(versions: Iterable[str]) -> None:
     """
     known = [version for version in versions if version]
     releases = sorted({".".join(version.split(".")[:2]) for version in known})
-    if len(releases) > 1 and any(map(_NEEDS_GUARD.match, known)):
+    if len(releases) > 1 and any(map(_needs_guard, known)):
         raise KvClientError(_UPGRADING.format(" and ".join(releases)))
 
 
@@ -130,7 +133,7 @@ class StoppedEtcd:
         try:
             version, storage_version = read_version(client)
             demand_one_release((version, storage_version))  # a proxy may have hidden this member
-            is_old = _NEEDS_GUARD.match(version)
+            is_old = _needs_guard(version)
             if is_old:
                 self._raise_guard()
             self._raise(ALARM, KIND)
