@@ -302,7 +302,9 @@ class Wal:
             self._check_in_place()
             number, before = first.pop(0)
             path = self._directory / segment_name(number)
-            if needed_after is None:
+            if not path.exists():  # somebody has freed space; those that are kept have no gaps
+                kept.clear()
+            elif needed_after is None:
                 kept.delete(path)
             else:
                 kept.take(path, before, first[0][1], needed_after, keep_bytes)

@@ -64,6 +64,18 @@ def test_trimmed_entries_are_read_part_by_part(log: Path, wal: Wal) -> None:
     assert not count_kept(log)
 
 
+@pytest.mark.parametrize("needed_after", [None, 0])
+@pytest.mark.parametrize("number", [0, 2])
+def test_a_trim_passes_over_a_segment_that_somebody_deleted(log, wal, needed_after, number):
+    write(wal, 1, 501)
+    sorted(log.glob("*.wal"))[number].unlink()
+    assert wal.trim_to(450, 1, needed_after=needed_after, keep_bytes=ENOUGH) > 3
+    write(wal, 501, 510)
+    wal.close()
+    assert not count_kept(log)
+    assert [one.index for one in read(log).entries] == list(range(451, 510))
+
+
 def test_what_nobody_needs_is_deleted(log: Path, wal: Wal) -> None:
     write(wal, 1, 1001)
     wal.trim_to(500, 1, needed_after=100, keep_bytes=ENOUGH)
