@@ -238,7 +238,7 @@ def _add_watch(facts: Facts, plan: Plan) -> Plan:
         return plan
     is_distrusted = not facts.units_alive.issuperset(facts.trust_awaited)
     if has_leavers(facts, facts.view) or waits_for_leaver(facts) or is_distrusted:
-        reason = plan.waiting.reason if plan.waiting else "a member is leaving"
+        reason = plan.waiting.reason if plan.waiting else "a member joins or leaves"
         return replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
     if list_moves(facts) - facts.reached or is_unreached(facts):
         reason = plan.waiting.reason if plan.waiting else "a member moves to another address"
