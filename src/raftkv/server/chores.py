@@ -22,6 +22,7 @@ from raftkv.replica.members.levels import SCRUBS
 from raftkv.replica.state.standby import Phase
 from raftkv.server.answers import notify_listener
 from raftkv.server.process.notify import describe_serving, notify_systemd
+from raftkv.server.process.steady_clock import TELL_TIME_MS
 from raftkv.server.settings.config import Config
 from raftkv.server.slow_disk import SlowDisk
 from raftkv.store.upkeep.auto_compaction import AutoCompaction
@@ -31,7 +32,6 @@ from raftkv.values import NO_MEMBER, Member, MembershipChange, MembershipChangeK
 PUBLISH_RETRY_S: Final = 1.0
 TOKEN_SWEEP_MS: Final = 5000
 COMPARE_DISKS_MS: Final = 1000
-TELL_TIME_MS: Final = 1000
 CLEAR_PERCENT: Final = 90
 """Of the quota: below it a member takes its NOSPACE alarm back."""
 _LOG: Final = logging.getLogger("raftkv.chores")

@@ -72,7 +72,7 @@ from raftkv.server.new_replica import make_replica
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
-from raftkv.server.process.steady_clock import SteadyClock
+from raftkv.server.process.steady_clock import SteadyClock, ToldTime
 from raftkv.server.readiness import Readiness
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
@@ -106,7 +106,7 @@ class Driver:
     ) -> None:
         self.config = config
         known_ms = max(opened.machine.known_ms, find_known_ms(opened.boot))
-        self._clock = SteadyClock(known_ms=known_ms)
+        self._time = ToldTime(SteadyClock(known_ms=known_ms), self.read)
         self.loop = loop
         self.cluster_id, self.member_id = opened.cluster_id, opened.member_id
         self.name, self.advertised_urls = config.name, tuple(config.advertise_client)
@@ -610,17 +610,18 @@ class Driver:
     @property
     def now_ms(self) -> int:
         """The time of day; see ``SteadyClock``."""
-        return self._clock.now_ms()
+        return self._time.clock.now_ms()
 
     def tell_time(self) -> None:
         """As leader, tell all members what time it is: a TTL of version 2 may begin on any of them."""
-        self._clock.approach_time_of_day()
+        self._time.clock.approach_time_of_day()
         if self.leader_id == self.member_id:
+            self._time.is_shared = True
             self.peers.tell_time(self.now_ms)
 
     def follow_time(self, now_ms: int) -> None:
         """The leader has said what time it is."""
-        self._clock.follow(now_ms)
+        self._time.hear(now_ms)
 
     def peer_trouble(self, member_id: MemberId) -> str:
         """See ``api.host.Host``."""

@@ -7,6 +7,10 @@ leads next goes on from there. ``CLOCK_BOOTTIME`` goes on while the machine slee
 
 When all members start again, a machine's clock may be hours behind until a time server answers. What was
 written before would last so much longer, so the time goes on from what the store knows at least.
+
+What the leader tells may have waited: in a socket while this member hung, or behind entries on a slow link.
+A member that went back to that time would take the delay off each TTL. So it goes back only as far as
+a read proves, which comes the same way.
 """
 
 from __future__ import annotations
@@ -15,8 +19,13 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from raftkv.api.calls import Confirmation
+
 APPROACH: Final = 20
 """A clock that is wrong gains or loses one second in so many: no TTL is more than that part off."""
+TELL_TIME_MS: Final = 1000
+AHEAD_MS: Final = 100
+"""To be no more ahead of what the leader tells is not worth a read."""
 
 
 def _boot_ns() -> int:
@@ -45,6 +54,10 @@ class SteadyClock:
     def now_ms(self) -> int:
         return (self._steady_ns() + self._offset_ns) // 1_000_000
 
+    def steady_ms(self) -> int:
+        """For durations: nothing sets it."""
+        return self._steady_ns() // 1_000_000
+
     def follow(self, now_ms: int) -> None:
         """Go on from this time."""
         self._offset_ns = now_ms * 1_000_000 - self._steady_ns()
@@ -56,3 +69,43 @@ class SteadyClock:
         self._approached_ns = steady_ns
         difference_ns = max(self._wall_ns(), 0) - steady_ns - self._offset_ns
         self._offset_ns += min(max(difference_ns, -most_ns), most_ns)
+
+
+class ToldTime:
+    """Sets a member's clock by what its leaders tell."""
+
+    def __init__(self, clock: SteadyClock, read: Callable[[Confirmation], None]) -> None:
+        self.clock = clock
+        self._read = read
+        self.is_shared = False
+        """Whether the clock has been the cluster's: this member has led, or has been told."""
+        self._is_reading = False
+        self._proof: tuple[int, int] | None = None
+        """When the last read was asked for and how long it took, until the next message uses that."""
+
+    def hear(self, told_ms: int) -> None:
+        """The leader's clock showed this some time ago."""
+        clock = self.clock
+        proof, self._proof = self._proof, None
+        if not self.is_shared or told_ms >= clock.now_ms():
+            self.is_shared = True
+            clock.follow(told_ms)
+        elif proof is not None:
+            asked_ms, took_ms = proof
+            # It was sent after the read's answer, and it was due within TELL_TIME_MS of that.
+            delay_ms = max(took_ms, clock.steady_ms() - asked_ms - TELL_TIME_MS)
+            clock.follow(min(told_ms + delay_ms, clock.now_ms()))
+        elif told_ms + AHEAD_MS < clock.now_ms() and not self._is_reading:
+            self._measure_delay()
+
+    def _measure_delay(self) -> None:
+        asked_ms = self.clock.steady_ms()
+
+        def end(proof: tuple[int, int] | None) -> None:
+            self._is_reading, self._proof = False, proof
+
+        def answered() -> None:
+            end((asked_ms, self.clock.steady_ms() - asked_ms))
+
+        self._is_reading = True
+        self._read(Confirmation(answered, lambda _: end(None)))

@@ -7,8 +7,10 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from raftkv.api.calls import Confirmation
 from raftkv.replica.codecs.commands import encode_expire
-from raftkv.server.process.steady_clock import APPROACH, SteadyClock
+from raftkv.replica.effects import Rejected, Rejection
+from raftkv.server.process.steady_clock import APPROACH, SteadyClock, ToldTime
 
 S_NS = 10**9
 DAY_S = 86_400
@@ -89,3 +91,60 @@ def test_a_clock_before_1970_begins_there() -> None:
     machine.clock.approach_time_of_day()
     assert encode_expire(machine.clock.now_ms())
     assert 1.9 <= machine.now_s <= 2
+
+
+class Follower(Machine):
+    """One that has heard its leader once; both have the right time."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.reads: list[Confirmation] = []
+        self.told = ToldTime(self.clock, self.reads.append)
+        self.hear(behind_s=0)
+
+    def hear(self, *, behind_s: float) -> None:
+        self.told.hear(int((self.wall_s - behind_s) * 1000))
+
+
+@pytest.mark.parametrize("wrong_s", [3600, -3600])
+def test_the_first_time_that_is_told_counts_at_once(wrong_s: int) -> None:
+    machine = Machine(wall_s=NOW_S + wrong_s)
+    ToldTime(machine.clock, lambda _: None).hear(NOW_S * 1000)
+    assert machine.now_s == NOW_S
+
+
+@pytest.mark.parametrize("has_just_read", [False, True])
+def test_times_that_waited_while_it_hung_do_not_set_it_back(has_just_read: bool) -> None:
+    follower = Follower()
+    if has_just_read:
+        follower.hear(behind_s=0.5)
+        follower.reads.pop().ready()
+    follower.pass_time(30)
+    for behind_s in range(29, 10, -1):
+        follower.hear(behind_s=behind_s)
+        assert follower.now_s == follower.wall_s
+    assert len(follower.reads) == 1
+
+
+def test_a_slow_link_does_not_set_it_back() -> None:
+    follower = Follower()
+    for _ in range(10):
+        follower.hear(behind_s=1.5)
+        follower.pass_time(1.5)
+        while follower.reads:
+            follower.reads.pop().ready()
+        assert follower.now_s == follower.wall_s
+
+
+def test_it_goes_back_to_a_leader_that_is_behind_once_a_read_is_answered() -> None:
+    follower = Follower()
+    follower.hear(behind_s=3600)
+    follower.reads.pop().rejected(Rejected((), Rejection.NO_LEADER, is_proposal=False))
+    follower.hear(behind_s=3600)
+    assert follower.now_s == follower.wall_s
+    follower.reads.pop().ready()
+    for _ in range(3):
+        follower.pass_time(1)
+        follower.hear(behind_s=3600)
+        assert follower.now_s == follower.wall_s - 3600
+    assert not follower.reads
