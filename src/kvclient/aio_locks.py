@@ -28,6 +28,7 @@ from kvclient.coordination.recipes import (
     enter_queue,
     find_leader,
     find_predecessor,
+    name_leader,
     write_guarded,
 )
 from kvclient.coordination.renewal import Renewal
@@ -409,11 +410,11 @@ class AsyncElection(_Candidate):
         """Yield every leader and every new value, without end; survives lost connections."""
         succession = Succession(self._prefix)
         while True:
-            for leader in await ask_awaited(self._client, succession.look()):
-                yield leader
+            for news in await ask_awaited(self._client, succession.look()):
+                yield name_leader(news)
             watch = self._client.watch(*succession.watched)
             with contextlib.suppress(CompactedError):  # it was cut off for long: look again
                 async with contextlib.aclosing(watch) as answers:
                     async for answer in answers:
-                        for leader in succession.follow(answer):
-                            yield leader
+                        for news in succession.follow(answer):
+                            yield name_leader(news)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, ClassVar, Final, NoReturn
@@ -32,6 +32,7 @@ from kvclient.coordination.recipes import (
     enter_queue,
     find_leader,
     find_predecessor,
+    name_leader,
     write_guarded,
 )
 from kvclient.coordination.thread_turns import ThreadTurn
@@ -400,11 +401,17 @@ class Election(_Candidate):
 
     def observe(self) -> Iterator[Leader]:
         """Yield every leader and every new value, without end; survives lost connections."""
-        succession = Succession(self._prefix)
-        while True:
-            yield from ask(self._client, succession.look())
-            answers = Watch(self._client, *succession.watched).answers()
-            # Look again if it was cut off for long.
-            with contextlib.suppress(CompactedError), contextlib.closing(answers):
-                for answer in answers:
-                    yield from succession.follow(answer)
+        with contextlib.closing(follow_leaders(self._client, self._prefix)) as answers:
+            yield from map(name_leader, answers)
+
+
+def follow_leaders(client: Client, prefix: bytes) -> Generator[m.RangeResponse, None, None]:
+    """What ``Election.observe`` yields, as answers with the leader's whole row."""
+    succession = Succession(prefix)
+    while True:
+        yield from ask(client, succession.look())
+        answers = Watch(client, *succession.watched).answers()
+        # Look again if it was cut off for long.
+        with contextlib.suppress(CompactedError), contextlib.closing(answers):
+            for answer in answers:
+                yield from succession.follow(answer)

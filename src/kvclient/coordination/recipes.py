@@ -137,8 +137,7 @@ def find_leader(prefix: bytes) -> Question[tuple[Leader | None, int]]:
         revision = _revision(answer.header)
         if not answer.kvs:
             return None, revision
-        row = answer.kvs[0]
-        return Leader(row.key, row.value, row.create_revision), revision
+        return name_leader(answer), revision
 
     request = m.RangeRequest(
         *_candidates(prefix),
@@ -149,8 +148,17 @@ def find_leader(prefix: bytes) -> Question[tuple[Leader | None, int]]:
     return Question(_RANGE, request, m.RangeResponse, read)
 
 
+def name_leader(news: m.RangeResponse) -> Leader:
+    """From an answer whose first row is the leader's."""
+    row = news.kvs[0]
+    return Leader(row.key, row.value, row.create_revision)
+
+
 class Succession:
-    """Everybody who leads, and all that they proclaim, from one revision to the next."""
+    """Everybody who leads, and all that they proclaim, from one revision to the next.
+
+    Each piece of news is an answer with the leader's row.
+    """
 
     def __init__(self, prefix: bytes) -> None:
         self._range = _candidates(prefix)
@@ -163,17 +171,17 @@ class Succession:
         """The range and the revision at which a watch goes on."""
         return *self._range, self._next_revision
 
-    def look(self) -> Question[list[Leader]]:
+    def look(self) -> Question[list[m.RangeResponse]]:
         """Who leads now, if that is news."""
 
-        def read(answer: m.RangeResponse) -> list[Leader]:
+        def read(answer: m.RangeResponse) -> list[m.RangeResponse]:
             self._rows = {row.key: row for row in answer.kvs}
             self._next_revision = _revision(answer.header) + 1
-            return self._news()
+            return self._news(answer.header)
 
         return Question(_RANGE, m.RangeRequest(*self._range), m.RangeResponse, read)
 
-    def follow(self, answer: m.WatchResponse) -> list[Leader]:
+    def follow(self, answer: m.WatchResponse) -> list[m.RangeResponse]:
         """What whole revisions have changed."""
         found = []
         revision = 0
@@ -182,23 +190,24 @@ class Succession:
             if row is None:
                 continue
             if row.mod_revision != revision:
-                found += self._news()
+                found += self._news(answer.header)
                 revision = row.mod_revision
             if event.type == m.EventType.DELETE:
                 self._rows.pop(row.key, None)
             else:
                 self._rows[row.key] = row
-        return found + self._news()
+        return found + self._news(answer.header)
 
-    def _news(self) -> list[Leader]:
+    def _news(self, header: m.ResponseHeader | None) -> list[m.RangeResponse]:
         if not self._rows:
             return []
         first = min(self._rows.values(), key=lambda row: row.create_revision)
-        leader = Leader(first.key, first.value, first.create_revision)
+        news = m.RangeResponse(header, [first])
+        leader = name_leader(news)
         if leader == self._shown:
             return []
         self._shown = leader
-        return [leader]
+        return [news]
 
 
 def write_guarded(

@@ -10,7 +10,10 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kvclient import Election, KvClientError, Lock
+from etcdwire import messages as m
+from kvclient import Client, Election, KvClientError, Lock, LockLostError
+from kvclient.locks import follow_leaders
+from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.keys.running import raise_signals, run_program, woken_by_signals
 from raftkvctl.options import Options, UsageError, connect
@@ -83,6 +86,19 @@ def _waiting() -> Iterator[None]:
         raise
 
 
+def _read_place(client: Client, candidate: Lock | Election) -> m.RangeResponse:
+    """The key of one that has won.
+
+    Raises:
+        LockLostError: the key is gone.
+    """
+    request = m.RangeRequest(candidate.key)
+    answer = client.call(b"/etcdserverpb.KV/Range", request, m.RangeResponse)
+    if [row.create_revision for row in answer.kvs] != [candidate.fencing_token]:
+        raise LockLostError("session expired: its key was deleted")
+    return answer
+
+
 def _lock(options: Options, arguments: argparse.Namespace) -> int:
     """Print the key and hold the lock until a signal, or until a command has ended.
 
@@ -110,7 +126,10 @@ def _lock(options: Options, arguments: argparse.Namespace) -> int:
                 if ended.code:
                     print(f"Error: exit status {ended.code}", file=sys.stderr)
                 return ended.code
-            print(lock.key.decode("utf-8", "backslashreplace"), flush=True)
+            if options.output == "simple" and not options.use_hex:
+                print(lock.key.decode("utf-8", "backslashreplace"), flush=True)
+            else:
+                _show(options, _read_place(client, lock))
             return _hold(lock)
         finally:
             lock.close()
@@ -138,17 +157,19 @@ def _elect(options: Options, arguments: argparse.Namespace) -> int:
         election = Election(client, name, SESSION_TTL_S)
         try:
             if arguments.listen:
-                for leader in election.observe():
-                    _print_pair(leader.key, leader.value)
+                for news in follow_leaders(client, name + b"/"):
+                    _show(options, news)
             proposal = arguments.proposal.encode("utf-8", "surrogateescape")
             with _waiting():
                 election.campaign(proposal)
-            _print_pair(election.key, proposal)
+                place = _read_place(client, election)
+            _show(options, place)
             return _hold(election)
         finally:
             election.close()
 
 
-def _print_pair(key: bytes, value: bytes) -> None:
-    sys.stdout.buffer.write(key + b"\n" + value + b"\n")
-    sys.stdout.buffer.flush()
+def _show(options: Options, answer: m.RangeResponse) -> None:
+    printing.show(
+        options, answer, lambda: printing.print_key_values(answer.kvs, use_hex=options.use_hex)
+    )

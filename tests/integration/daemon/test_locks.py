@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import random
 import shutil
@@ -76,6 +78,27 @@ def command(cluster: Cluster, program: str, *words: str) -> subprocess.Popen[str
 
 def put(key: bytes, value: bytes) -> m.RequestOp:
     return m.RequestOp(request_put=m.PutRequest(key, value))
+
+
+@pytest.mark.parametrize("flag", ["--hex", "-wjson"])
+@pytest.mark.parametrize("words", ["lock {}", "elect {} me", "elect --listen {}"])
+def test_the_winner_is_printed_in_the_chosen_format(
+    cluster: Cluster, words: str, flag: str
+) -> None:
+    name = f"format-{len(words)}{flag}"
+    with cluster.client() as client:
+        if "--listen" in words:
+            client.put(f"{name}/1", "me")
+        with command(cluster, "raftkvctl", flag, *words.format(name).split()) as process:
+            assert process.stdout is not None
+            line = process.stdout.readline()
+            ((key, _),) = client.get_prefix(f"{name}/")
+            process.terminate()
+            process.communicate(timeout=20)
+    if flag == "--hex":
+        assert bytes.fromhex(line.replace("\\x", "")) == key
+    else:
+        assert base64.b64decode(json.loads(line)["kvs"][0]["key"]) == key
 
 
 def test_a_lost_lock_writes_nothing(cluster: Cluster) -> None:

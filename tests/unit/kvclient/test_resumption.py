@@ -7,7 +7,7 @@ import pytest
 from etcdwire import messages as m
 from kvclient import Leader, Unavailable
 from kvclient.connections.resumption import PAUSE_MAX_S, LoginEndedError, Resumption
-from kvclient.coordination.recipes import Succession
+from kvclient.coordination.recipes import Succession, name_leader
 from kvclient.coordination.renewal import Renewal
 
 
@@ -79,11 +79,11 @@ def test_an_observer_sees_each_leader_of_an_answer_with_many_revisions() -> None
     succession = Succession(b"name/")
     row = m.KeyValue(b"name/1", 5, 5, 1, b"one")
     found = succession.look().read(m.RangeResponse(m.ResponseHeader(revision=7), [row]))
-    assert found == [Leader(b"name/1", b"one", 5)]
+    assert list(map(name_leader, found)) == [Leader(b"name/1", b"one", 5)]
     assert succession.watched == (b"name/", b"name0", 8)
     gone = m.Event(m.EventType.DELETE, m.KeyValue(b"name/1", mod_revision=10))
     events = [event(b"name/2", b"two", 8, 8), event(b"name/1", b"again", 5, 9), gone]
-    assert succession.follow(m.WatchResponse(events=events)) == [
+    assert list(map(name_leader, succession.follow(m.WatchResponse(events=events)))) == [
         Leader(b"name/1", b"again", 5),
         Leader(b"name/2", b"two", 8),
     ]
