@@ -10,7 +10,7 @@ from typing import Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, TOO_MANY_REQUESTS, ApiError
 from raftkv.api.access import GuardedCall
-from raftkv.api.calls import Call, LongCall, WriteWaiter, as_caller, propose
+from raftkv.api.calls import Call, LongCall, WriteWaiter, as_caller, demand_keys, propose
 from raftkv.api.host import Host, error_of
 from raftkv.replica.effects import Rejected
 
@@ -20,6 +20,11 @@ WAITING_MAX: Final = 5000
 
 def propose_change(host: Host, call: Call, command: bytes) -> None:
     """Replicate a change behind those that wait at this member, and answer with the result."""
+    try:
+        demand_keys(host)
+    except ApiError as error:  # not raised: a password's hash arrives outside the handler
+        call.fail(error)
+        return
     waiting = host.auth_changes
     if not isinstance(call, GuardedCall) or call.identity is None:
         propose(host, call, command)

@@ -24,6 +24,7 @@ from raftkv.api.v3.maintenance import OutStream
 from raftkv.api.versions import STORAGE_VERSION
 from raftkv.auth.state import ROOT
 from raftkv.replica.effects import Rejected
+from raftkv.replica.state.standby import COPY_INCOMPLETE, Phase
 from raftkv.values import NO_MEMBER
 
 RETRY_S: Final = 0.02
@@ -71,8 +72,10 @@ class _Transfer:
         """Never called for a read."""
 
     def ready(self) -> None:
-        """Write the file, unless the caller has gone."""
-        if self._stream.is_open:
+        """Write the file, unless the keys are yet to come or the caller has gone."""
+        if self._host.standby.phase == Phase.COPYING:  # its store may not know that yet
+            self._deliver(COPY_INCOMPLETE.copy())
+        elif self._stream.is_open:
             self._give_up = self._host.export_snapshot(self._deliver)
 
     def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``

@@ -45,7 +45,13 @@ from raftkv.api.access import GuardedCall
 from raftkv.api.calls import AlteredCall, Call, confirm_rights, is_unidentified, propose
 from raftkv.api.host import Host
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
+from raftkv.replica.state.standby import (
+    COPY_INCOMPLETE,
+    Phase,
+    StandbyCommand,
+    StandbyOp,
+    encode_standby,
+)
 from raftkv.values import NO_MEMBER
 from raftkv.watch.feed import Feed
 
@@ -209,6 +215,8 @@ def promote(host: Host, call: Call, data: bytes) -> None:
             answer(b"", result)
 
     if decode_request(PromoteRequest, data).force:
+        if host.standby.phase == Phase.COPYING and host.membership.level < STANDBYS:
+            raise COPY_INCOMPLETE.copy()  # not all members have started
         command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
         _propose(host, AlteredCall(call, answer), command)
     else:

@@ -1,0 +1,54 @@
+"""A standby begins its copy once all its members have started. Until then it is being filled, too."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kvclient import RequestError
+from raftkvctl.__main__ import run
+from tests.kit.servers import Cluster, free_ports
+from tests.kit.waiting import wait_for
+
+
+@pytest.fixture(scope="module")
+def standby(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Two of three members; its primary is never asked."""
+    follow = f"--follow=http://127.0.0.1:{free_ports(1)[0]}"
+    cluster = Cluster("raftkv", tmp_path_factory.mktemp("standby"), 3, flags=(follow,))
+    cluster.make_members(["m0", "m1", "m2"])
+    cluster.members.pop()
+    try:
+        cluster.start_members()
+        with cluster.client(cluster.endpoints[:1]) as client:
+            wait_for(lambda: client.status().leader_id, 20, "it has a leader")
+        yield cluster
+    finally:
+        cluster.kill()
+
+
+def test_it_takes_no_users_that_the_copy_would_replace(standby: Cluster) -> None:
+    with standby.client(standby.endpoints[:1]) as client:
+        with pytest.raises(RequestError, match="write to its primary"):
+            client.user_add("ann", "hers")
+        with pytest.raises(RequestError, match="write to its primary"):
+            client.role_add("readers")
+        assert client.user_list() == client.role_list() == ()
+
+
+def test_it_saves_no_empty_snapshot(
+    standby: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "backup.db"
+    assert run(["--endpoints", standby.endpoints[0], "snapshot", "save", str(file)]) != 0
+    assert "being filled" in capsys.readouterr().err
+    assert not file.exists()
+
+
+def test_it_does_not_say_that_force_may_have_worked(
+    standby: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["--endpoints", standby.endpoints[0], "standby", "promote", "--force"]) == 1
+    assert "being filled from its primary, try again later\n" in capsys.readouterr().err
