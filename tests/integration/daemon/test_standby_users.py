@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -98,16 +99,42 @@ def test_a_standby_asks_for_users_when_its_primary_does(
         assert "auth store is old" not in standby.members[0].log.read_text()
 
 
+def add_ann_to_large_store(primary: Cluster) -> None:
+    """Too large for its passwords to be compared after a break."""
+    with primary.client(**ROOT) as source:
+        for number in range(READ_BYTES_MAX // 2**20 + 1):
+            source.put(f"large/{number}", bytes(2**20))
+        source.user_add("ann", "old")
+        source.user_grant_role("ann", "root")
+        source.auth_enable()
+
+
+@pytest.mark.parametrize("engine", [engine("etcd")])
+def test_a_promotion_brings_the_password_that_an_etcd_went_back_to(
+    engine: str, tmp_path: Path
+) -> None:
+    with pair(engine, tmp_path, "password") as (primary, standby):
+        (member,), data = primary.members, tmp_path / "m0"
+        add_ann_to_large_store(primary)
+        member.stop()
+        backup = shutil.copytree(data, tmp_path / "backup")
+        primary.start_members()
+        with primary.client(**ROOT) as source:
+            source.user_change_password("ann", "new")
+        wait_for(lambda: promote(standby, "--dry-run") == 0, 40, "it has the new password")
+        member.stop()
+        shutil.rmtree(data)
+        backup.rename(data)
+        primary.start_members()
+        wait_for(lambda: promote(standby) == 0, 40, "it takes over")
+        with standby.client(username="ann", password="old") as client:
+            client.put("b", "2")
+
+
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_promotion_brings_a_password_that_changed_alone(engine: str, tmp_path: Path) -> None:
-    """Also from a store that is too large to be compared after a break."""
     with pair(engine, tmp_path, "password") as (primary, standby):
-        with primary.client(**ROOT) as source:
-            for number in range(READ_BYTES_MAX // 2**20 + 1):
-                source.put(f"large/{number}", bytes(2**20))
-            source.user_add("ann", "old")
-            source.user_grant_role("ann", "root")
-            source.auth_enable()
+        add_ann_to_large_store(primary)
         wait_for(lambda: promote(standby, "--dry-run") == 0, 20, "it has the users")
         with primary.client(**ROOT) as source:
             source.user_change_password("ann", "new")

@@ -201,15 +201,21 @@ class Lookout(threading.Thread):
                 self._progress.note_rest(asked_at_s, "")
 
     def bring_passwords(self) -> None:
-        """Replicate those that no look finds, as the primary does not count their changes."""
+        """Replicate those that no look finds, as the primary does not count their changes.
+
+        Raises:
+            Unavailable: they are older than those that are here, and came through a proxy. It may have
+                asked a member that is out of date; without one, the primary was restored.
+        """
         with self._progress.turn:
-            here = ask_loop(self._host, self._read_here)
-            if here.is_following and needs_snapshot_for_passwords(self.source.client, here.auth):
-                users = self._fetch_users(here)
-                # A proxy may have given the call to a member that is out of date.
-                if not are_older(users, (here.auth.revision, here.auth.enabled)):
-                    command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
-                    self._bring(here, command, is_whole=True)
+            here, client = ask_loop(self._host, self._read_here), self.source.client
+            if not (here.is_following and needs_snapshot_for_passwords(client, here.auth)):
+                return
+            users = self._fetch_users(here)
+            if are_older(users, (here.auth.revision, here.auth.enabled)) and is_proxy(client):
+                raise Unavailable(STALE)
+            command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
+            self._bring(here, command, is_whole=True)
 
     def _leave_lagging(self, here: _Here, revision: int) -> None:
         """Have changes taken from another member, if they are overdue because this one lacks them."""
