@@ -11,10 +11,29 @@ from typing import Final
 from raftkv.replica.members.forcing import NotForceableError, force_alone, read_membership
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.join import fetch_members
+from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.values import ClusterId, Member
 
 _LOG: Final = logging.getLogger("raftkv")
+
+
+def check_forced_first_start(config: Config) -> None:
+    """Before any file is made: a mistyped or unmounted directory must not pass for the survivor's.
+
+    It would get the lost cluster's ID, remove the members that have the data, and serve an empty store.
+    A sole founder begins as it would without the flag, as in etcd.
+
+    Raises:
+        ConfigError: the flags tell of other members.
+    """
+    problem = f"--force-new-cluster: --data-dir {config.data_dir} holds no member"
+    if not config.is_new_cluster or len(config.initial_cluster) > 1:
+        raise ConfigError(
+            f"{problem}: give the survivor's --data-dir and --wal-dir, or mount its disk; nothing "
+            "was changed"
+        )
+    _LOG.warning("%s, so an empty cluster begins", problem)
 
 
 def force(opened: Opened, context: ssl.SSLContext | None) -> None:

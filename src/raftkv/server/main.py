@@ -27,7 +27,7 @@ from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
 from raftkv.server.driver import Driver
-from raftkv.server.force import force
+from raftkv.server.force import check_forced_first_start, force
 from raftkv.server.join import ask_members
 from raftkv.server.peers.links import PeerConnection, PeerConnections
 from raftkv.server.process.event_loop import new_event_loop
@@ -140,6 +140,8 @@ class _Daemon:
         data_dir.move_restored_log(config)
         is_restart = data_dir.has_member(config)
         if not is_restart:
+            if config.force_new_cluster:
+                check_forced_first_start(config)
             check_first_start(config)
         planes = (config.client_tls, config.peer_tls)
         self._reloader = Reloader(planes, partial(load_contexts, config))

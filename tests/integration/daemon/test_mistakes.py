@@ -77,6 +77,21 @@ def test_missing_certificate(tmp_path: Path, missing: str) -> None:
     assert not (tmp_path / "d").exists()
 
 
+@pytest.mark.parametrize("state", ["new", "existing"])
+def test_a_forced_start_needs_the_survivors_directory(tmp_path: Path, state: str) -> None:
+    *ports, lost = free_ports(3)
+    arguments = flags("a", tmp_path / "typo", ports)
+    arguments[-1] += f",b=http://127.0.0.1:{lost}"
+    done = run(tmp_path, *arguments, f"--initial-cluster-state={state}", "--force-new-cluster")
+    assert "typo holds no member: give the survivor's --data-dir" in one_line(done)
+    assert not (tmp_path / "typo").exists()
+
+
+def test_a_forced_sole_founder_says_that_it_is_empty(tmp_path: Path) -> None:
+    with Cluster("raftkv", tmp_path, flags=["--force-new-cluster"]) as cluster:
+        assert "holds no member, so an empty cluster begins" in cluster.members[0].log.read_text()
+
+
 def write_log_of_etcd(directory: Path, count: int) -> None:
     directory.mkdir(parents=True)
     for number in range(count):
