@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.servers import Cluster, free_ports
+from tests.kit.servers import Cluster, command_of, free_ports
 
 
 def run(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -109,6 +109,42 @@ def test_directory_of_etcd_is_not_touched(tmp_path: Path, count: int, wal_dir: s
     done = run(tmp_path, *arguments, f"--wal-dir={tmp_path / wal_dir}")
     assert "was written by etcd" in one_line(done)
     assert set((tmp_path / "d").rglob("*")) == before
+
+
+@pytest.mark.parametrize("engine", ["etcd", "newest"])
+def test_a_member_starts_after_an_etcd_has_failed_there(tmp_path: Path, engine: str) -> None:
+    if (etcd := command_of(engine)) is None:
+        pytest.skip("this etcd is not here")
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        client.put(b"k", b"v")
+        member = cluster.members[0]
+        member.stop()
+        arguments = flags("a", tmp_path / member.name, free_ports(2))
+        subprocess.run([*etcd, *arguments], capture_output=True, timeout=30, check=False)
+        assert (tmp_path / member.name / "member" / "snap" / "db").exists()
+        member.start()
+        cluster.wait_healthy()
+        assert client.get(b"k") == b"v"
+
+
+def test_data_of_both_engines_is_the_operators_choice(tmp_path: Path) -> None:
+    """An etcd finds no log of ours if that has a directory of its own, and founds a cluster."""
+    if command_of("etcd") is None:
+        pytest.skip("etcd is not here")
+    with Cluster("raftkv", tmp_path, flags=[f"--wal-dir={tmp_path / 'wal'}"]) as cluster:
+        with cluster.client() as client:
+            client.put(b"k", b"ours")
+        member = cluster.members[0]
+        member.stop()
+        with Cluster("etcd", tmp_path) as other:
+            other.members[0].stop()
+        snap = tmp_path / member.name / "member" / "snap"
+        assert f"move {snap} away" in one_line(run(tmp_path, *member.arguments[3:]))
+        snap.rename(tmp_path / "away")
+        member.start()
+        cluster.wait_healthy()
+        with cluster.client() as client:
+            assert client.get(b"k") == b"ours"
 
 
 def test_log_of_etcd_is_named(tmp_path: Path) -> None:

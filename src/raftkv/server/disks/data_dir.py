@@ -29,6 +29,8 @@ from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.index_building import prepare_index
 from raftkv.backend.key_index import IndexView, read_state
 from raftkv.backend.schema import Table
+from raftkv.bbolt.errors import DamagedDatabaseError
+from raftkv.bbolt.reader import Database
 from raftkv.disk_answers import RESERVE_BYTES, has_room, read_anew, says_full, sync
 from raftkv.lease.lessor import Lessor
 from raftkv.log import limits as log_limits
@@ -109,17 +111,13 @@ def has_member(config: Config) -> bool:
     """
     member, wal = paths(config)
     check_unused(wal)
-    if (member / "snap" / "db").exists():
-        raise ConfigError(
-            f"--data-dir {config.data_dir} was written by etcd: take a snapshot there and restore "
-            "it here, or choose another --data-dir",
-        )
     store, old = member / "store", member / "store.old"
     if old.is_dir() and not store.exists():
         old.rename(store)  # stopped between the two renames of a snapshot's installation
         sync_directory(member)
-    has_log = _has_log(wal)
     has_store = (store / "data.mdb").exists()
+    _refuse_data_of_etcd(config, has_store=has_store)
+    has_log = _has_log(wal)
     if (config.data_dir / UNFINISHED).exists() and not has_store:
         raise _explain_unfinished(config)
     if has_log and not has_store:
@@ -131,6 +129,25 @@ def has_member(config: Config) -> bool:
     if has_store and not has_log and has_had_log:
         raise _explain_missing_log(config)
     return has_log and has_store
+
+
+def _refuse_data_of_etcd(config: Config, *, has_store: bool) -> None:
+    """An etcd that is started on a member's directory makes its database before it gives up."""
+    database = paths(config)[0] / "snap" / "db"
+    if not database.exists():
+        return
+    if not has_store:
+        raise ConfigError(
+            f"--data-dir {config.data_dir} was written by etcd: take a snapshot there and restore "
+            "it here, or choose another --data-dir",
+        )
+    with suppress(DamagedDatabaseError), Database(database) as found:
+        if not any(any(found.rows(name)) for name in (b"members", b"key")):
+            return
+    raise ConfigError(
+        f"--data-dir {config.data_dir} holds a member of raftkvd, and data of etcd as well: to go on "
+        f"without what etcd has, stop it and move {database.parent} away; nothing was changed"
+    )
 
 
 def move_restored_log(config: Config) -> None:
