@@ -36,6 +36,8 @@ def main() -> None:
         gc.freeze()
         gc.enable()
         guard_streams()
+        # While SIGCHLD is ignored, as a parent may have left it, a command seems to have succeeded.
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     if isinstance(sys.stdout, io.TextIOWrapper):  # as etcdctl, whatever the locale says
         sys.stdout.reconfigure(encoding="utf-8", errors="surrogateescape")
     tls.SETTINGS.update(ca="--cacert", cert="--cert and --key")

@@ -137,6 +137,8 @@ class _Daemon:
     def run(self) -> int:
         """Check, open, serve, stop."""
         config = self._config
+        # While SIGCHLD is ignored, as a parent may have left it, every child seems to have succeeded.
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         data_dir.move_restored_log(config)
         is_restart = data_dir.has_member(config)
         if not is_restart:
