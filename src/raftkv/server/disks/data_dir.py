@@ -125,6 +125,11 @@ def has_member(config: Config) -> bool:
             f"--data-dir {config.data_dir}: there is a log in {wal} but no store: the directory "
             "is damaged or not mounted; nothing was changed",
         )
+    if has_log and not (store / DATA).stat().st_size:  # LMDB would make an empty store of it
+        raise ConfigError(
+            f"{store / DATA} is empty: if it is a copy, copy it again; otherwise replace this "
+            "member, or restore a snapshot; nothing was changed",
+        )
     has_had_log = (member / INCARNATION).exists() or _has_log(member / "wal")
     if has_store and not has_log and has_had_log:
         raise _explain_missing_log(config)
@@ -542,7 +547,7 @@ def next_incarnation(member: Path, now_s: int = 0) -> int:
         StorageError: the file holds no number.
     """
     path = member / INCARNATION
-    text = path.read_text() if path.exists() else ""
+    text = path.read_text("ascii", "replace") if path.exists() else ""
     if text and not text.isdecimal():
         raise StorageError(f"{path} is damaged: it holds {text[:20]!r}, not the number of a start")
     count = max(int(text or 0) + 1, now_s)

@@ -12,6 +12,7 @@ import pytest
 from raftkv.log.errors import StorageError
 from raftkv.server.disks.data_dir import (
     found_cluster,
+    has_member,
     move_restored_log,
     next_incarnation,
     open_files,
@@ -20,6 +21,7 @@ from raftkv.server.disks.data_dir import (
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
+from raftkv.server.settings.flags import ConfigError
 
 
 def test_starts_are_counted_from_one(tmp_path: Path) -> None:
@@ -49,6 +51,20 @@ def test_a_start_is_numbered_by_the_clock(tmp_path: Path, monkeypatch: pytest.Mo
     for part in (opened.view.view, opened.environment, opened.wal):
         part.close()
     assert opened.boot.incarnation == 1000
+
+
+def test_a_count_that_is_no_text_is_named(tmp_path: Path) -> None:
+    (tmp_path / "incarnation").write_bytes(b"\xe2\0")
+    with pytest.raises(StorageError, match="incarnation is damaged"):
+        next_incarnation(tmp_path)
+
+
+def test_a_store_that_has_lost_all_its_bytes_is_refused(tmp_path: Path) -> None:
+    config = check(flags.read(["--data-dir", str(tmp_path)], {}))
+    found_cluster(config)
+    (tmp_path / "member" / "store" / "data.mdb").write_bytes(b"")
+    with pytest.raises(ConfigError, match="is empty: if it is a copy, copy it again"):
+        has_member(config)
 
 
 def test_a_start_takes_no_new_room(tmp_path: Path) -> None:
