@@ -78,6 +78,9 @@ def inspect(path: Path) -> SnapshotFacts:
                 if name == etcd_form.KEY:
                     revision = int.from_bytes(key[:8], "big")
                     yield key_of(value) if value else b"", len(key) <= etcd_form.REVISION_BYTES
+                elif (name, key) == (etcd_form.OWN, etcd_form.OWN_REVISION):
+                    if (noted := etcd_form.main_of(value)) > 1:  # no row tells of a bump
+                        revision = max(revision, noted)
                 elif (name, key) == (etcd_form.META, b"storageVersion"):
                     version = value.decode("utf-8", "backslashreplace")
 

@@ -29,6 +29,7 @@ from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError, read
 from raftkv.snapshot import etcd_form as form
+from raftkv.snapshot.export import export_file
 from raftkvctl.__main__ import run
 from raftkvctl.offline import member_directory, restore
 from raftkvctl.offline.whole_members import making_member
@@ -291,3 +292,16 @@ def test_empty_flags_name_the_same_directories_as_for_a_member(
     snapshot, flags = write_snapshot(tmp_path / "snapshot", b"1"), ["--data-dir=", "--wal-dir="]
     assert run(["snapshot", "restore", str(snapshot), "--skip-hash-check", *flags]) == 0
     assert has_member(check(read(flags, {})))
+
+
+@pytest.mark.parametrize(("bump", "revision"), [(0, 0), (1000, 1001)])
+def test_the_status_has_a_revision_that_was_raised(
+    tmp_path: Path, bump: int, revision: int
+) -> None:
+    """The charm raises it by what is missing. Without any write it is 0, as etcd's tools say."""
+    with (tmp_path / "first.db").open("wb") as file:
+        write_database(file, [(form.KEY, ())])
+    target = restore.Target("default", tmp_path / "d", None, f"default={URL}", "token", URL)
+    restore.restore(tmp_path / "first.db", target, skip_hash_check=True, bump_revision=bump)
+    export_file(tmp_path / "d" / "member" / "store", tmp_path / "second.db")
+    assert restore.inspect(tmp_path / "second.db").revision == revision
