@@ -408,6 +408,12 @@ def check_first_start(config: Config) -> None:
         ConfigError: names the flag and the remedy.
     """
     _check_names(config)
+    store = (config.data_dir / "member").resolve() / "store"
+    if config.wal_dir.resolve().is_relative_to(store):
+        raise ConfigError(
+            f"--wal-dir {config.wal_dir} lies in {store}, which a defragmentation replaces: choose "
+            "another directory"
+        )
     cluster = config.initial_cluster
     if config.is_new_cluster:
         _check_founding(config, cluster)

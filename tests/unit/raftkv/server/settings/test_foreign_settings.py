@@ -135,6 +135,13 @@ def test_quotes_of_files_of_variables() -> None:
         check_first_start(made)
 
 
+@pytest.mark.parametrize("log", ["member/store", "member/store/wal", "member/wal/../store/wal"])
+def test_a_log_is_not_made_where_a_new_store_would_replace_it(tmp_path: Path, log: str) -> None:
+    made, _ = settle(ETCD_DATA_DIR=str(tmp_path), ETCD_WAL_DIR=str(tmp_path / log))
+    with pytest.raises(ConfigError, match="a defragmentation replaces"):
+        check_first_start(made)
+
+
 def test_what_is_unknown_or_ignored_is_said(tmp_path: Path) -> None:
     _, warnings = settle(ETCD_DEBUG="true", ETCD_SERVICE_HOST="10.0.0.1", ETCD_UNSAFE_NO_FSYNC="1")
     assert "mean nothing here: ETCD_SERVICE_HOST" in warnings
