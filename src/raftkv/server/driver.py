@@ -345,6 +345,7 @@ class Driver:
         7. Peers and leader are followed last, and then this member ends if it must: who asked for
            its removal has heard of it.
         """
+        self.following.await_copy()
         follow: list[Input] = []
         answers_first = effects.replies and not effects.persist
         if effects.send and not answers_first:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdwire import messages as m
 from kvclient import RequestError
 from raftkvctl.__main__ import run
 from tests.kit.servers import Cluster, free_ports
@@ -52,3 +53,13 @@ def test_it_does_not_say_that_force_may_have_worked(
 ) -> None:
     assert run(["--endpoints", standby.endpoints[0], "standby", "promote", "--force"]) == 1
     assert "being filled from its primary, try again later\n" in capsys.readouterr().err
+
+
+def test_no_entry_makes_it_say_that_a_key_is_missing(standby: Cluster) -> None:
+    """What a member applies ends its refusal, and the next heartbeat is too late to renew that."""
+    disarm = m.AlarmRequest(m.AlarmAction.DEACTIVATE, 1, m.AlarmType.NOSPACE)
+    with standby.client(standby.endpoints[:1]) as client:
+        for _ in range(5):
+            client.call(b"/etcdserverpb.Maintenance/Alarm", disarm, m.AlarmResponse)
+            with pytest.raises(RequestError, match="write to its primary"):
+                client.delete("a")

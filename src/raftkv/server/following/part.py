@@ -89,8 +89,7 @@ class Following:
     def tick(self) -> None:
         """Follow while this member leads a standby; go on where nobody took over."""
         self._watch_handing_over()
-        if self.is_beginning:
-            self._host.machine.await_copy()
+        self.await_copy()
         is_wanted = self._is_wanted()
         is_retired = self._host.machine.standby.phase == Phase.RETIRED
         if (
@@ -116,6 +115,11 @@ class Following:
             for thread in self._threads:
                 thread.start()
         self._note_obstacle()
+
+    def await_copy(self) -> None:
+        """Refuse reads until a copy begins. Call it after each step: whatever is applied ends that."""
+        if self.is_beginning:
+            self._host.machine.await_copy()
 
     def stop(self) -> None:
         """End what runs."""
