@@ -154,9 +154,9 @@ def propose(host: Host, call: Call, command: bytes) -> None:
 def demand_keys(host: Host) -> None:
     """Refuse a deletion where the keys are yet to come, rather than say that there are none.
 
-    Refuse a change of users there, too: those of the primary will replace them.
+    Refuse a compaction or a change of users there, too: a standby takes them from its primary.
 
-    Once a copy has begun the log refuses both. It also knows of a promotion that this member missed.
+    Once a copy has begun the log refuses all. It also knows of a promotion that this member missed.
 
     Raises:
         ApiError: this cluster is about to become a standby.

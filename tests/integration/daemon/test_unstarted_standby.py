@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -37,6 +39,22 @@ def test_it_takes_no_users_that_the_copy_would_replace(standby: Cluster) -> None
         with pytest.raises(RequestError, match="write to its primary"):
             client.role_add("readers")
         assert client.user_list() == client.role_list() == ()
+
+
+def test_it_takes_no_users_of_version_2(standby: Cluster) -> None:
+    with closing(HTTPConnection(standby.endpoints[0].removeprefix("http://"))) as connection:
+        connection.request("PUT", "/v2/auth/roles/readers", b'{"role": "readers"}')
+        with connection.getresponse() as answer:
+            assert answer.status == 409
+            assert b"write to its primary" in answer.read()
+
+
+def test_it_reports_no_compaction(standby: Cluster) -> None:
+    with (
+        standby.client(standby.endpoints[:1]) as client,
+        pytest.raises(RequestError, match="write to its primary"),
+    ):
+        client.compact(1)
 
 
 def test_it_saves_no_empty_snapshot(

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.json_v3 import JsonError, read_document
+from raftkv.api.calls import demand_keys
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
 from raftkv.api.v2.access import admit, deny, is_outdated, wrap
@@ -132,6 +133,11 @@ def _read(family: str, data: bytes) -> dict[str, Any] | None:
 def _propose(
     host: Host, request: HttpRequest, reply: HttpReply, op: V2AuthOp, body: dict[str, Any]
 ) -> None:
+    try:
+        demand_keys(host)
+    except ApiError as error:
+        _respond(host, reply, 409, {"message": error.message})
+        return
     data = json.dumps(body, separators=(",", ":"), sort_keys=True).encode()
     command = wrap(request, encode_v2_auth(op, data))
     host.propose(command, _WriteWaiter(host, request, reply))

@@ -121,6 +121,7 @@ def compact(host: Host, call: Call, data: bytes) -> None:
         raise errors.COMPACTED.copy()
     if call.identity is not None and not call.identity.rights.has_all_keys:
         raise errors.PERMISSION_DENIED.copy()
+    demand_keys(host)
     answered = call
     if request.physical:  # answered once the rows are gone
         answered = AlteredCall(call, lambda body: host.when_forgotten(lambda: call.ok(body)))
