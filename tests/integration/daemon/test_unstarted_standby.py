@@ -10,10 +10,26 @@ from pathlib import Path
 import pytest
 
 from etcdwire import messages as m
-from kvclient import RequestError
+from etcdwire.messages_lock import LeaderKey
+from etcdwire.protobuf import encode
+from kvclient import KvClientError, RequestError
+from raftkv.api.services import UNARY
 from raftkvctl.__main__ import run
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
+
+ABOUT_ITSELF = {
+    "Alarm", "Audit", "AuthStatus", "Authenticate", "Check", "Defragment", "Downgrade", "Hash",
+    "MemberAdd", "MemberList", "MemberPromote", "MemberRemove", "MemberUpdate", "MoveLeader",
+    "Requests", "RoleGet", "RoleList", "Samples", "StandbyStatus", "Status", "Times", "UserGet",
+    "UserList",
+}  # fmt: skip
+"""Every other method, also one that is added later, would need the primary's data or change it."""
+REFUSED = {
+    name: method
+    for method in UNARY
+    if (name := method.path.decode().rpartition("/")[2]) not in ABOUT_ITSELF
+}
 
 
 @pytest.fixture(scope="module")
@@ -32,6 +48,24 @@ def standby(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         cluster.kill()
 
 
+@pytest.mark.parametrize("name", REFUSED)
+def test_it_refuses_each_call_that_is_not_about_itself(standby: Cluster, name: str) -> None:
+    method = REFUSED[name]
+    request = method.request()
+    for field in request.FIELDS:
+        kind = type(getattr(request, field.name))
+        if field.name == "leader":
+            request.leader = LeaderKey(b"a", b"a/1", 1, 1)
+        elif kind in (bytes, str, int):
+            setattr(request, field.name, {bytes: b"a", str: "a", int: 1}[kind])
+    with (
+        standby.client(standby.endpoints[:1]) as client,
+        closing(client.dial()) as connection,  # the client itself would try again
+        pytest.raises(KvClientError, match=r"write to its primary|is being filled"),
+    ):
+        connection.unary(method.path, encode(request), 20)
+
+
 def test_it_takes_no_users_that_the_copy_would_replace(standby: Cluster) -> None:
     with standby.client(standby.endpoints[:1]) as client:
         with pytest.raises(RequestError, match="write to its primary"):
@@ -47,14 +81,6 @@ def test_it_takes_no_users_of_version_2(standby: Cluster) -> None:
         with connection.getresponse() as answer:
             assert answer.status == 409
             assert b"write to its primary" in answer.read()
-
-
-def test_it_reports_no_compaction(standby: Cluster) -> None:
-    with (
-        standby.client(standby.endpoints[:1]) as client,
-        pytest.raises(RequestError, match="write to its primary"),
-    ):
-        client.compact(1)
 
 
 def test_it_saves_no_empty_snapshot(

@@ -83,7 +83,8 @@ def _header(host: Host) -> ResponseHeader:
 def _propose(host: Host, call: Call, command: StandbyCommand) -> None:
     """Replicate a command, once all members understand it."""
     if host.membership.level < STANDBYS:
-        raise NOT_CAPABLE.copy()
+        is_beginning = host.standby.phase == Phase.COPYING  # not all members have started
+        raise (COPY_INCOMPLETE if is_beginning else NOT_CAPABLE).copy()
     data = encode_standby(command)
     if call.identity is None:  # the log takes it for a member's own; but auth may be on by now
         confirm_rights(host, call, partial(propose, host, call, data))
@@ -215,8 +216,6 @@ def promote(host: Host, call: Call, data: bytes) -> None:
             answer(b"", result)
 
     if decode_request(PromoteRequest, data).force:
-        if host.standby.phase == Phase.COPYING and host.membership.level < STANDBYS:
-            raise COPY_INCOMPLETE.copy()  # not all members have started
         command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
         _propose(host, AlteredCall(call, answer), command)
     else:
