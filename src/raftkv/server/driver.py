@@ -32,7 +32,6 @@ from raftkv.api.services import new_method_counters
 from raftkv.api.turns import Turns
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.log.errors import StorageError as LogError
-from raftkv.replica.booting import find_known_ms
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
 from raftkv.replica.inputs import (
     AskLeases,
@@ -61,6 +60,7 @@ from raftkv.server.answers import (
 )
 from raftkv.server.chores import Chores, OwnWaiter, monotonic_ms
 from raftkv.server.disks import data_dir
+from raftkv.server.disks.clock_note import ClockNote
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.space import Space
@@ -72,7 +72,7 @@ from raftkv.server.new_replica import make_replica
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
-from raftkv.server.process.steady_clock import SteadyClock, ToldTime
+from raftkv.server.process.steady_clock import ToldTime
 from raftkv.server.readiness import Readiness
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
@@ -105,8 +105,6 @@ class Driver:
         stop: Callable[[str, int], None],
     ) -> None:
         self.config = config
-        known_ms = max(opened.machine.known_ms, find_known_ms(opened.boot))
-        self._time = ToldTime(SteadyClock(known_ms=known_ms), self.read)
         self.loop = loop
         self.cluster_id, self.member_id = opened.cluster_id, opened.member_id
         self.name, self.advertised_urls = config.name, tuple(config.advertise_client)
@@ -134,6 +132,8 @@ class Driver:
         self._background = threads = BackgroundThreads(loop)
         self.run_in_background = threads.run
         self.read_in_background, self.search_in_background = threads.read, threads.search
+        self._clock_note = ClockNote(data_dir.paths(config)[0], threads.write)
+        self._time = ToldTime(self._clock_note.resume(opened), self.read)
         self.stop = stop
         """(reason, exit code): ends the process."""
         self.replica = replica = make_replica(config, opened)
@@ -616,9 +616,10 @@ class Driver:
     def tell_time(self) -> None:
         """As leader, tell all members what time it is: a TTL of version 2 may begin on any of them."""
         self._time.clock.approach_time_of_day()
-        if self.leader_id == self.member_id:
+        if self.leader_id == self.member_id and self.peers.tell_time(self.now_ms):
             self._time.is_shared = True
-            self.peers.tell_time(self.now_ms)
+        if self._time.is_shared:  # a wrong time that is only this member's shall end with it
+            self._clock_note.keep(self._time.clock.find_lag())
 
     def follow_time(self, now_ms: int) -> None:
         """The leader has said what time it is."""

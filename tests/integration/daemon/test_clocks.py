@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 import urllib.error
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -86,6 +87,39 @@ def test_a_start_at_an_earlier_time_prolongs_nothing(tmp_path: Path, is_killed: 
         wait_for(partial(is_put_v2, member, "new", 1800), 10, "written")
         wait_for(lambda: not is_there_v2(member, "with-ttl"), TTL_S + 10, "it ends in time")
         assert is_there_v2(member, "new")
+
+
+@pytest.mark.parametrize(("size", "is_killed"), [(1, False), (1, True), (3, False)])
+def test_a_restart_after_the_clock_was_put_right_ends_nothing(
+    tmp_path: Path, size: int, is_killed: bool
+) -> None:
+    assert LIBRARY is not None
+    with Cluster("raftkv", tmp_path, size=size) as cluster:
+        first = cluster.members[0]
+        notes = [tmp_path / member.name / "member/clock" for member in cluster.members]
+
+        def restart() -> None:
+            for member in cluster.members:
+                member.kill() if is_killed else member.stop()
+            cluster.start_members()
+
+        clocks = [WrongClock(member, LIBRARY) for member in cluster.members]
+        for clock in clocks:
+            clock.set(-3600)
+        restart()
+        for clock in clocks:
+            clock.set(0)  # a time server answers
+        with suppress(TimeoutError):
+            wait_for(lambda: all(map(Path.exists, notes)), 10, "they notice")
+        wait_for(partial(is_put_v2, first, "lock", 1800), 10, "written")
+        restart()
+        wait_for(partial(is_put_v2, first, "marker", 1), 10, "written")
+        wait_for(lambda: not is_there_v2(first, "marker"), 10, "it ends, with all that is over")
+        assert is_there_v2(first, "lock")
+        if size == 1 and not is_killed:
+            put_v2(first, "lock", value="for ever")
+            restart()
+            wait_for(lambda: not notes[0].exists(), 10, "without TTLs its time is right at once")
 
 
 def test_what_is_written_as_soon_as_a_member_answers_lasts(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@
 <data-dir>/member/wal/          the log (or --wal-dir)
 <data-dir>/member/incarnation   grows with each start: makes its proposals unique
 <data-dir>/member/stopped       see ``clean_stop``
+<data-dir>/member/clock         see ``clock_note``
 """
 
 from __future__ import annotations

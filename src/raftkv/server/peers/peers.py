@@ -196,16 +196,18 @@ class Peers:
         """See ``SnapshotTraffic``."""
         self._owner.step_down(lambda: None)
 
-    def tell_time(self, now_ms: int) -> None:
+    def tell_time(self, now_ms: int) -> bool:
         """Tell every member, unless one of an earlier version goes by its own clock: then all do.
 
         Else a leader whose clock is wrong would make others wrong, and that member would end at once what
-        is written through them.
+        is written through them. Returns whether they are told.
         """
         levels = {i: link.level for i, link in self._links.items() if link.level}
-        if min(levels.values(), default=LEADER_TIMES) >= LEADER_TIMES:
-            time_now = LeaderTime(self.term, now_ms)
-            self.send([(i, time_now) for i in levels])
+        if min(levels.values(), default=LEADER_TIMES) < LEADER_TIMES:
+            return False
+        time_now = LeaderTime(self.term, now_ms)
+        self.send([(i, time_now) for i in levels])
+        return True
 
     def leave(self) -> None:
         """This member has applied its removal: it ends, unless its vote may be needed once more.

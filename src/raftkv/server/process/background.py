@@ -1,4 +1,4 @@
-"""Threads for slow work (password hashes, or reading files), of lower priority than everything else."""
+"""Threads for slow work (password hashes, or files), of lower priority than everything else."""
 
 from __future__ import annotations
 
@@ -81,14 +81,16 @@ class BackgroundThread:
 
 
 class BackgroundThreads:
-    """One for each kind of work that ``api.host.Host`` takes, so that no kind waits for another."""
+    """One for each kind of work, so that no kind waits for another."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         hashing = BackgroundThread(loop)
         reading = BackgroundThread(loop, may_hang=True)
         searching = BackgroundThread(loop, may_hang=True)
-        self._threads = hashing, reading, searching
+        writing = BackgroundThread(loop, may_hang=True)
+        self._threads = hashing, reading, searching, writing
         self.run, self.read, self.search = hashing.submit, reading.submit, searching.submit
+        self.write = writing.submit
 
     def stop(self) -> None:
         """Forget what waits."""

@@ -6,7 +6,8 @@ an hour behind would end at the next tick. So the leader tells the others what t
 leads next goes on from there. ``CLOCK_BOOTTIME`` goes on while the machine sleeps, and is never set.
 
 When all members start again, a machine's clock may be hours behind until a time server answers. What was
-written before would last so much longer, so the time goes on from what the store knows at least.
+written before would last so much longer, so the time goes on from what the store knows at least. And if
+this clock was behind the time of day, it begins as far behind: else each TTL would lose the difference.
 
 What the leader tells may have waited: in a socket while this member hung, or behind entries on a slow link.
 A member that went back to that time would take the delay off each TTL. So it goes back only as far as
@@ -17,7 +18,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftkv.api.calls import Confirmation
 
@@ -26,6 +27,16 @@ APPROACH: Final = 20
 TELL_TIME_MS: Final = 1000
 AHEAD_MS: Final = 100
 """To be no more ahead of what the leader tells is not worth a read."""
+
+
+class Lag(NamedTuple):
+    """How far a clock was behind the time of day, and what it showed then."""
+
+    behind_ms: int
+    now_ms: int
+
+
+NO_LAG: Final = Lag(0, 0)
 
 
 def _boot_ns() -> int:
@@ -44,12 +55,15 @@ class SteadyClock:
         steady_ns: Callable[[], int] = _boot_ns,
         *,
         known_ms: int = 0,
+        lag: Lag = NO_LAG,
     ) -> None:
-        """Begin; ``known_ms`` is a time that has passed, whatever the time of day says."""
+        """Begin; ``known_ms`` has passed whatever the time of day says, ``lag`` is of the last run."""
         self._wall_ns = wall_ns
         self._steady_ns = steady_ns
         self._approached_ns = steady_ns()
-        self._offset_ns = max(wall_ns(), known_ms * 1_000_000) - self._approached_ns
+        passed_ns = max(known_ms, lag.now_ms) * 1_000_000
+        begin_ns = max(wall_ns() - lag.behind_ms * 1_000_000, passed_ns)
+        self._offset_ns = begin_ns - self._approached_ns
 
     def now_ms(self) -> int:
         return (self._steady_ns() + self._offset_ns) // 1_000_000
@@ -57,6 +71,11 @@ class SteadyClock:
     def steady_ms(self) -> int:
         """For durations: nothing sets it."""
         return self._steady_ns() // 1_000_000
+
+    def find_lag(self) -> Lag:
+        """For the next start. One that is ahead has none: to begin earlier ends no TTL."""
+        now_ms = self.now_ms()
+        return Lag(max(self._wall_ns() // 1_000_000 - now_ms, 0), now_ms)
 
     def follow(self, now_ms: int) -> None:
         """Go on from this time."""
@@ -78,7 +97,7 @@ class ToldTime:
         self.clock = clock
         self._read = read
         self.is_shared = False
-        """Whether the clock has been the cluster's: this member has led, or has been told."""
+        """Whether the clock has been the cluster's: this member has told, or has been told."""
         self._is_reading = False
         self._proof: tuple[int, int] | None = None
         """When the last read was asked for and how long it took, until the next message uses that."""
