@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
+import signal
 import time
 import urllib.error
-from contextlib import suppress
+from contextlib import closing, suppress
+from datetime import datetime
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -145,6 +149,31 @@ def test_what_is_written_as_soon_as_a_member_answers_lasts(tmp_path: Path) -> No
                 lambda: not is_there_v2(first, "marker"), 10, "it ends, with all that is over"
             )
             assert is_there_v2(first, name)
+
+
+def test_a_member_that_hung_asks_for_the_time_before_a_ttl_begins(tmp_path: Path) -> None:
+    """Its clock has neared its own time of day meanwhile, and lost a twentieth of the hang."""
+    assert LIBRARY is not None
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        first, _, last = cluster.members
+        cluster.lead(first)
+        last.kill()
+        WrongClock(last, LIBRARY).set(-3600)
+        last.start()
+        cluster.wait_healthy()
+        assert last.process is not None
+        with closing(HTTPConnection(last.client_url.removeprefix("http://"), timeout=20)) as http:
+            last.process.send_signal(signal.SIGSTOP)
+            with cluster.client([first.client_url]) as client:
+                for _ in range(150):  # what the leader tells waits behind these
+                    client.put(b"load", bytes(20_000))
+                    time.sleep(0.1)  # it hangs for that long
+            asked_s = time.time()
+            http.request("PUT", "/v2/keys/lock?value=v&ttl=600")
+            last.process.send_signal(signal.SIGCONT)
+            node = json.load(http.getresponse())["node"]
+        ends = datetime.fromisoformat(node["expiration"].replace("Z", "+00:00"))
+        assert ends.timestamp() - asked_s > 600 - 0.3
 
 
 def test_members_that_started_at_wrong_times_agree(tmp_path: Path) -> None:

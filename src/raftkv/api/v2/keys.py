@@ -61,8 +61,8 @@ class Parameters:
         self.path = path
 
 
-def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """Serve one request under ``/v2/keys``."""
+def handle(host: Host, request: HttpRequest, reply: HttpReply, *, has_read: bool = False) -> None:
+    """Serve one request under ``/v2/keys``; ``has_read``: it has waited for the leader's time."""
     if (
         request.method == "GET"
         and not (request.query or request.body)
@@ -94,9 +94,12 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
         full = V2Error(e.RAFT_INTERNAL, host.explain_full().message)
         _respond_error(host, reply, full, host.machine.tree.index)
         return
-    if parameters.ttl_s is not None and host.leader_id == NO_MEMBER:
-        # It ends by the leader's clock, which a member that has just started may not know.
-        host.read(_ReadWaiter(host, request, reply, partial(handle, host, request, reply)))
+    if parameters.ttl_s is not None and (
+        host.leader_id == NO_MEMBER or (host.doubts_time and not has_read)
+    ):
+        # It ends by the leader's clock, which a member that has just started or hung may not know.
+        go_on = partial(handle, host, request, reply, has_read=True)
+        host.read(_ReadWaiter(host, request, reply, go_on))
         return
     command = encode_v2(_to_command(host, request.method, parameters))
     if request.identity is not None or request.v2_revision is not None:
