@@ -6,6 +6,7 @@ import json
 import signal
 import time
 import urllib.error
+import urllib.request
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
@@ -120,6 +121,8 @@ def test_a_restart_after_the_clock_was_put_right_ends_nothing(
         wait_for(partial(is_put_v2, first, "marker", 1), 10, "written")
         wait_for(lambda: not is_there_v2(first, "marker"), 10, "it ends, with all that is over")
         assert is_there_v2(first, "lock")
+        with urllib.request.urlopen(f"{first.client_url}/v2/stats/self", timeout=5) as answer:
+            assert 0 < float(json.load(answer)["leaderInfo"]["uptime"][:-1]) < 600
         if size == 1 and not is_killed:
             put_v2(first, "lock", value="for ever")
             restart()

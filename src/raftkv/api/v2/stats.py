@@ -58,7 +58,7 @@ def _self(host: Host) -> dict[str, Any]:
         "startTime": _time_text(figures.started_s),
         "leaderInfo": {
             "leader": f"{host.leader_id:x}" if host.leader_id else "",
-            "uptime": f"{max(host.now_ms / 1000 - since, 0):.6f}s" if since else "0s",
+            "uptime": f"{max(time.time() - since, 0):.6f}s" if since else "0s",
             "startTime": _time_text(since or figures.started_s),
         },
     }
