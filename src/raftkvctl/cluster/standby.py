@@ -138,9 +138,21 @@ def _ask_endpoints(options: Options, first: _Member) -> Iterator[_Member]:
     yield from _ask_each(options, others, first.cluster_id)
 
 
+def _find_named(options: Options, first: _Member) -> _Member:
+    """One of the endpoints that knows a leader, as others may be out of date."""
+    return next((one for one in _ask_endpoints(options, first) if one.knows_leader), first)
+
+
+def _has_same_part(one: m.StandbyStatusResponse, other: m.StandbyStatusResponse) -> bool:
+    """An advertised URL, such as localhost, may lead to another cluster with the same ID."""
+    if one.phase in _STANDBY_PHASES:
+        return other.phase in _STANDBY_PHASES
+    return (one.phase, one.other, one.promoted_at) == (other.phase, other.other, other.promoted_at)
+
+
 def _find_reader(options: Options, first: _Member) -> _Member:
-    """The member that reads the primary; else one that knows a leader, as others may be out of date."""
-    member = next((one for one in _ask_endpoints(options, first) if one.knows_leader), first)
+    """The member that reads the primary; else see ``_find_named``."""
+    member = _find_named(options, first)
     # The leader of a cluster that has retired may say why it makes no copy.
     may_follow = member.part.phase == "retired" and member.knows_leader
     if member.part.is_reader or not (may_follow or member.part.phase in _STANDBY_PHASES):
@@ -157,14 +169,17 @@ def _find_reader(options: Options, first: _Member) -> _Member:
     urls = [url for one in listed for url in one.client_urls]
     if member.url not in urls and not may_follow:  # as through a tunnel: those may be out of reach
         urls += options.endpoints
-    others = _ask_each(options, urls, first.cluster_id)
-    return next((one for one in others if one.part.is_reader), member)
+    readers = (one for one in _ask_each(options, urls, first.cluster_id) if one.part.is_reader)
+    return next((one for one in readers if _has_same_part(member.part, one.part)), member)
 
 
-def _ask_reader(
-    options: Options, first: _Member, ask: Callable[[Client, m.StandbyStatusResponse], _Answer]
+def _ask_found(
+    options: Options,
+    first: _Member,
+    find: Callable[[Options, _Member], _Member],
+    ask: Callable[[Client, m.StandbyStatusResponse], _Answer],
 ) -> _Answer:
-    """Ask the member that reads the primary; while a leader is elected there is none.
+    """Ask the member that ``find`` chooses, and another one while a leader is elected.
 
     It is the client's only endpoint: each of several would have only its share of the time.
     """
@@ -172,9 +187,9 @@ def _ask_reader(
     deadline = time.monotonic() + max(options.timeout_s, ELECTION_S)
     while True:
         try:
-            reader = _find_reader(options, first)
-            with _connect_once(patient, reader.url) as client:
-                return ask(client, reader.part)
+            member = find(options, first)
+            with _connect_once(patient, member.url) as client:
+                return ask(client, member.part)
         except KvClientError as error:
             if not is_unbegun(error) or time.monotonic() > deadline:
                 raise
@@ -256,8 +271,10 @@ def _promote(options: Options, arguments: argparse.Namespace) -> int:
     if arguments.dry_run:
         return _rehearse(options)
     first = _ask_first(options)
+    # Force needs no reader, and an advertised URL may lead to another standby with the same ID.
+    find = _find_named if arguments.force else _find_reader
     with _explain_unanswered(MAY_TAKE_OVER):
-        answer = _ask_reader(options, first, partial(promote_standby, force=arguments.force))
+        answer = _ask_found(options, first, find, partial(promote_standby, force=arguments.force))
     text = f"Promoted: this cluster has the primary's changes up to revision {answer.revision}"
     _show(options, answer, text)
     return 0
@@ -274,7 +291,7 @@ def _ask_rehearsal(client: Client, _: m.StandbyStatusResponse) -> m.RehearseResp
 
 
 def _rehearse(options: Options) -> int:
-    answer = _ask_reader(options, _ask_first(options), _ask_rehearsal)
+    answer = _ask_found(options, _ask_first(options), _find_reader, _ask_rehearsal)
     users = f"{answer.users} came along, and are asked for" if answer.users else "none"
     if answer.users and not answer.is_auth_enabled:
         users = f"{answer.users} came along, and are not asked for: auth is off"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from pathlib import Path
 
@@ -106,6 +107,26 @@ def test_the_leader_is_found_where_its_advertised_url_leads_nowhere(
 
         wait_for(shows_lag, 5, "the status is the leader's")
         wait_for(lambda: not run([*command, "promote"]), 20, "it takes over")
+
+
+def test_force_goes_only_to_the_member_that_is_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The URL that its leader advertises may lead to another cluster from here."""
+    with (
+        Cluster("raftkv", tmp_path) as primary,
+        primary.client() as source,
+        standby_of(primary, tmp_path / "standby", 2) as standby,
+        standby.client(standby.endpoints[1:]) as client,
+    ):
+        source.put("a", "1")
+        wait_equal(client, source)
+        standby.lead(standby.members[0])
+        command = ["--endpoints", standby.endpoints[1], "-w", "json", "standby"]
+        assert run([*command, "promote", "--force"]) == 0
+        header = json.loads(capsys.readouterr().out)["header"]
+        assert header["member_id"] == client.status().member_id
+        client.put("a", "2")
 
 
 def test_a_cluster_that_has_retired_says_so_without_a_login(
