@@ -211,7 +211,8 @@ class Following:
         machine = self._host.machine
         state = machine.standby
         is_unwritten = machine.kv.revision == 1 and machine.tree.index == FIRST_INDEX
-        return state.phase == Phase.PRIMARY and not state.number and is_unwritten
+        has_past = state.number or state.promoted_at  # one that retired by hand has no number
+        return state.phase == Phase.PRIMARY and not has_past and is_unwritten
 
     def _is_wanted(self) -> bool:
         host = self._host

@@ -187,6 +187,14 @@ def test_a_new_cluster_that_is_to_follow_takes_no_writes() -> None:
     assert not following(Host(), Clock()).is_beginning
 
 
+def test_an_empty_cluster_that_retired_takes_writes_after_a_promotion() -> None:
+    host = Host("--follow=http://p:2379")
+    part = following(host, Clock())
+    for op in (StandbyOp.RETIRE, StandbyOp.PROMOTE):
+        host.apply(encode_standby(StandbyCommand(op, is_forced=True)))
+    assert find_write_refusal(part.state) is None
+
+
 def test_a_new_cluster_that_is_to_follow_does_not_say_that_there_are_no_keys() -> None:
     host = Host("--follow=http://p:2379")
     host.level = FIRST_LEVEL  # another member has not started yet
