@@ -594,7 +594,9 @@ class Driver:
     def explain_full(self) -> ApiError:
         """See ``api.host.Host``."""
         refusal = find_write_refusal(self.standby)
-        if refusal is not None and self.leader_id == NO_MEMBER:
+        is_catching_up = self.leader_id != self.member_id and not self.readiness.is_over
+        may_lag = self.leader_id == NO_MEMBER or (is_catching_up and self.following.is_beginning)
+        if refusal is not None and may_lag:
             return NO_LEADER.copy()  # it may have missed a promotion: the client asks another one
         return refusal or NO_SPACE.copy()
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -12,9 +13,10 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.messages_lock import LeaderKey
 from etcdwire.protobuf import encode
-from kvclient import KvClientError, RequestError
+from kvclient import Client, KvClientError, RequestError, Unavailable
 from raftkv.api.services import UNARY
 from raftkvctl.__main__ import run
+from tests.integration.daemon.test_standby import standby_command, standby_of
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
@@ -41,8 +43,7 @@ def standby(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster.members.pop()
     try:
         cluster.start_members()
-        with cluster.client(cluster.endpoints[:1]) as client:
-            wait_for(lambda: client.status().leader_id, 20, "it has a leader")
+        wait_for(lambda: "ready to serve" in cluster.members[0].log.read_text(), 20, "it is ready")
         yield cluster
     finally:
         cluster.kill()
@@ -107,3 +108,43 @@ def test_no_entry_makes_it_say_that_a_key_is_missing(standby: Cluster) -> None:
             client.call(b"/etcdserverpb.Maintenance/Alarm", disarm, m.AlarmResponse)
             with pytest.raises(RequestError, match="write to its primary"):
                 client.delete("a")
+
+
+def test_a_member_that_missed_the_promotion_sends_no_writer_away(tmp_path: Path) -> None:
+    """It went down before the copy began, and knows a leader long before it has caught up."""
+    with Cluster("raftkv", tmp_path) as primary, primary.client() as source:
+        source.put("large", os.urandom(1 << 20))
+        flags = ("--snapshot-count=1000", "--snapshot-rate=500000")
+        cluster = standby_of(primary, tmp_path / "standby", 3, *flags)
+        cluster.make_members(["m0", "m1", "m2"])
+        first, last, away = cluster.members
+        try:
+            first.start()
+            away.start()
+            cluster.wait_healthy()
+            cluster.lead(first)
+            away.kill()
+            last.start()
+            wait_for(lambda: not standby_command(cluster, "promote"), 60, "it takes over")
+            with cluster.client([first.client_url]) as client:
+                lacks = client.status().raft_applied_index
+
+                def is_trimmed() -> bool:
+                    for _ in range(200):
+                        client.put("a", "1")
+                    return first.read_metric("raftkv_log_start_index") >= lacks
+
+                wait_for(is_trimmed, 60, "what it lacks is no longer in the log")
+            cluster.lead_anew(first)
+            away.start()
+            with cluster.client([away.client_url]) as client:
+                wait_for(lambda: _is_written(client), 20, "it takes a write")
+        finally:
+            cluster.kill()
+
+
+def _is_written(client: Client) -> bool:
+    """One attempt. A refusal is raised: no client tries again after it."""
+    with suppress(Unavailable), closing(client.dial()) as connection:
+        return bool(connection.unary(b"/etcdserverpb.KV/Put", encode(m.PutRequest(b"a")), 20))
+    return False
