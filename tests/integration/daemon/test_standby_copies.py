@@ -10,13 +10,14 @@ from typing import Any, cast
 import pytest
 
 from raftkv.api.host import Waiter
+from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.following.course import LargeRevisions
 from raftkv.server.following.follower import Follower
 from raftkv.server.following.room import Room
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.following import FollowSettings
 from tests.kit.one_member import OneMember
-from tests.kit.servers import Cluster
+from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
 ASKED = 'grpc_server_started_total{grpc_method="Changes"[^}]*}'
@@ -38,6 +39,37 @@ class HeldImport(OneMember):
             self.has_begun.set()
             self.may_go_on.wait()
         super().propose(command, waiter)
+
+
+class Restarted(HeldImport):
+    """Leads with an empty store. Its log has a whole copy, which is applied before anything new."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.may_go_on.set()
+
+    def propose(self, command: bytes, waiter: Waiter) -> None:
+        if self.machine.standby.phase == Phase.PRIMARY:
+            self.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN, source_id=7)))
+            number = self.machine.standby.number
+            self.apply(encode_standby(StandbyCommand(StandbyOp.COMPLETE, number, revision=5)))
+        super().propose(command, waiter)
+
+
+def test_a_leader_begins_no_copy_over_the_one_in_its_log(tmp_path: Path) -> None:
+    """Its primary is lost, so there would be no other."""
+    host, progress = Restarted(), Progress(0)
+    settings = FollowSettings((f"http://127.0.0.1:{free_ports(1)[0]}",))
+    follower = Follower(
+        cast(Any, host), settings, tmp_path / "spool", progress, LargeRevisions(), ask_room=Room
+    )
+    follower.start()
+    try:
+        wait_for(lambda: progress.error, 60, "it misses its primary")
+    finally:
+        follower.stop()
+        follower.join()
+    assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 5)
 
 
 @pytest.mark.parametrize("history", ["whole", "compacted"])

@@ -49,6 +49,7 @@ from raftkv.server.following.proposals import (
     NotAppliedError,
     Proposals,
     ask_loop,
+    confirm_leadership,
 )
 from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
@@ -190,6 +191,9 @@ class Follower(threading.Thread):
         source, self._is_broken = self._source, False
         self._term = ask_loop(self._host, lambda: self._host.term)
         standing = ask_loop(self._host, self._look)
+        if standing.state.phase == Phase.PRIMARY:
+            confirm_leadership(self._host)  # after a crash its log may hold a whole copy
+            standing = ask_loop(self._host, self._look)
         if standing.state.phase == Phase.PRIMARY:
             self._begin(0)  # no writes from now on, even if the primary cannot be reached
             standing = ask_loop(self._host, self._look)
