@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from etcdwire.errors import NO_LEADER, NO_SPACE, ApiError
+from etcdwire.errors import NO_SPACE, ApiError
 from etcdwire.hot import HeaderEncoder
 from raftkv.api import host
 from raftkv.api.audit.calls import audit_expired
@@ -47,7 +47,7 @@ from raftkv.replica.inputs import (
 )
 from raftkv.replica.leases import LeaseAsks, LeaseQuestion
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
+from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.replica.views import FollowerProgress
 from raftkv.server.answers import (
     notify_answered,
@@ -593,12 +593,7 @@ class Driver:
 
     def explain_full(self) -> ApiError:
         """See ``api.host.Host``."""
-        refusal = find_write_refusal(self.standby)
-        is_catching_up = self.leader_id != self.member_id and not self.readiness.is_over
-        may_lag = self.leader_id == NO_MEMBER or (is_catching_up and self.following.is_beginning)
-        if refusal is not None and may_lag:
-            return NO_LEADER.copy()  # it may have missed a promotion: the client asks another one
-        return refusal or NO_SPACE.copy()
+        return self.following.find_refusal(is_ready=self.readiness.is_over) or NO_SPACE.copy()
 
     @property
     def standby(self) -> StandbyState:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from etcdwire.errors import ApiError, Code, RequestError
+from etcdwire.errors import NO_LEADER, ApiError, Code, RequestError
 from raftkv.api.host import FollowingProgress
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.standby import NOT_HERE
@@ -24,6 +24,7 @@ from raftkv.replica.state.standby import (
     encode_standby,
     find_promotion_refusal,
     find_read_refusal,
+    find_write_refusal,
 )
 from raftkv.server.chores import OwnWaiter
 from raftkv.server.disks import data_dir
@@ -33,6 +34,7 @@ from raftkv.server.following.proposals import DISK_FULL, LoopHost
 from raftkv.server.following.status import Progress
 from raftkv.server.settings.config import Config
 from raftkv.store.v2.tree import FIRST_INDEX
+from raftkv.values import NO_MEMBER
 
 if TYPE_CHECKING:
     from raftkv.server.following.follower import Follower
@@ -205,6 +207,14 @@ class Following:
         if not self.is_beginning:
             return self._host.machine.standby
         return StandbyState(Phase.COPYING, other=",".join(self._host.config.follow.endpoints))
+
+    def find_refusal(self, *, is_ready: bool) -> ApiError | None:
+        """Why this member takes no write; ``is_ready``: it has caught up since its start."""
+        host, refusal = self._host, find_write_refusal(self.state)
+        is_catching_up = self.is_beginning and not is_ready and host.leader_id != host.member_id
+        if refusal is not None and (is_catching_up or host.leader_id == NO_MEMBER):
+            return NO_LEADER.copy()  # it may have missed a promotion: the client asks another one
+        return refusal
 
     def _is_new(self) -> bool:
         """Keys of version 2 count, too: once a copy has begun, no snapshot can save them."""
