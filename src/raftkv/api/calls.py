@@ -11,10 +11,13 @@ from raftkv.api.host import Host, error_of
 from raftkv.auth.rights import Rights
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
+from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import Phase, find_read_refusal
 
 UNREAD_BYTES_MAX: Final = 64 << 20
 """Of a stream that cannot catch up from the store: it ends if its client leaves more unread."""
+HISTORY_AGE_S: Final = 2.0
+"""So long a read round vouches for a member's history. Half of it is the time between two rounds."""
 
 
 class Identity:
@@ -171,6 +174,15 @@ def find_stale_refusal(host: Host) -> ApiError | None:
     """
     machine = host.machine
     return machine.kv.refusal or find_read_refusal(machine.standby)
+
+
+def has_confirmed_history(host: Host) -> bool:
+    """Whether this member's revisions are known to be its cluster's; begins a round when that is due.
+
+    A copy gives revisions another meaning. A member that missed it is not merely behind: it has changes
+    that its cluster has given up, and cannot tell by itself.
+    """
+    return host.membership.level < STANDBYS or host.freshness.is_within(HISTORY_AGE_S)
 
 
 def note_done(call: Call) -> None:

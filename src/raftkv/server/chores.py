@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 from etcdwire.errors import RequestError
 from etcdwire.messages import AlarmType
 from raftkv.api.audit.calls import audit_expired
+from raftkv.api.calls import has_confirmed_history
 from raftkv.api.host import Host, list_reached
 from raftkv.api.v3.lease import KeepAliveStream
 from raftkv.api.v3.watch import WatchStream
@@ -87,6 +88,7 @@ class Chores:
         self._end_alarms_of_removed()
         self._compact()
         self._tell_watches()
+        self._confirm_history()
         self._scrub()
         self._leave_slow_disk()
         self._tell_systemd()
@@ -205,6 +207,11 @@ class Chores:
             for stream in list(host.watch_streams):
                 if isinstance(stream, WatchStream):
                     stream.notify_progress()
+
+    def _confirm_history(self) -> None:
+        """Spare new watches a read round: they would miss what their client writes right behind them."""
+        if self._host.leader_id != NO_MEMBER:
+            has_confirmed_history(self._host)
 
     def _tell_systemd(self) -> None:
         """Tell when the cluster begins or ends to take writes."""

@@ -11,6 +11,7 @@ import pytest
 
 from kvclient import Client, Unavailable
 from kvclient.archive.phases import read_part
+from kvclient.watches import WATCH_PATH, Cursor
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.server.following.source import Source
 from raftkv.server.settings.following import FollowSettings
@@ -207,6 +208,54 @@ def test_a_member_that_missed_the_copy_sends_no_write_to_the_old_primary(tmp_pat
         promote(standby, first)
         with standby.client(standby.endpoints[::-1]) as client:
             assert client.delete("a")
+
+
+@contextmanager
+def missed_copy(folder: Path) -> Iterator[tuple[Client, RelayedCluster]]:
+    """(client of a primary, its standby). The standby's last member has another revision 3."""
+    (folder / "old").mkdir()
+    with (
+        Cluster("raftkv", folder) as new,
+        new.client() as source,
+        RelayedCluster("raftkv", folder / "old", flags=("--follow", new.endpoints[0])) as old,
+        old.client(old.endpoints[:1]) as client,
+        old.client(old.endpoints[-1:]) as stale,
+    ):
+        source.put("a", "both")
+        wait_equal(stale, source)
+        assert standby_command(old, "promote", "--force") == 0
+        stale.put("a", "given up")
+        strand_last(old)
+        assert standby_command(old, "retire") == 0
+        source.put("a", "new")
+        wait_equal(client, source)
+        yield source, old
+
+
+def watch_first(client: Client, revision: int) -> list[bytes] | str:
+    """The first values of "a", or the refusal. Like etcd's client, it asks for no leader."""
+    cursor = Cursor(b"a", b"", revision)
+    try:
+        with closing(client.dial()) as connection:
+            _, stream = connection.open(WATCH_PATH, cursor.request(), end=False, timeout_s=20)
+            answers = (cursor.take(body, "") for body in connection.messages(stream, 20))
+            events = next(answer.events for answer in answers if answer and answer.events)
+    except Unavailable as error:
+        return error.message
+    return [event.kv.value for event in events if event.kv]
+
+
+def test_a_member_that_missed_the_copy_shows_no_change_that_was_given_up(tmp_path: Path) -> None:
+    """Who watched there would go on behind its revisions, and miss the cluster's own."""
+    with missed_copy(tmp_path) as (_, old), old.client(old.endpoints[-1:]) as stale:
+        wait_for(lambda: "has not caught up" in watch_first(stale, 3), 5, "it has doubts")
+        old.members[-1].stop()
+        old.members[-1].start()
+        wait_for(lambda: read_part(stale).phase == "primary", 20, "it serves")
+        assert "has not caught up" in watch_first(stale, 3)
+        old.relays.conditions.cut = set()
+        wait_for(lambda: isinstance(watch_first(stale, 3), list), 30, "it has caught up")
+        assert watch_first(stale, 3) == [b"new"]
 
 
 def test_changes_do_not_wait_for_a_stale_member_that_shares_its_host_name(

@@ -33,7 +33,7 @@ from raftkv.api.access import (
     is_token_ahead,
     when_caught_up,
 )
-from raftkv.api.calls import Confirmation, find_stale_refusal
+from raftkv.api.calls import Confirmation, find_stale_refusal, has_confirmed_history
 from raftkv.api.host import Host
 from raftkv.api.v3.maintenance import OutStream
 from raftkv.watch.cohort import Cohort
@@ -45,6 +45,11 @@ _PERHAPS_OUTDATED: Final = [error.go_text for error in PERHAPS_OUTDATED]
 _FAILED: Final = ApiError(
     Code.INTERNAL, "raftkv: a watch failed to catch up: see the member's log"
 )
+_UNCONFIRMED: Final = ApiError(
+    Code.UNAVAILABLE,
+    "raftkv: this member has not caught up, and its cluster may have made a new copy: watch at another one",
+)
+"""Not ``NO_LEADER``, for which etcd's client gives up all watches of a stream."""
 _ONE: Final = [0]
 """The only watch of a stream."""
 _Place = tuple[Interest, int]
@@ -173,6 +178,10 @@ class WatchStream:
         error = find_stale_refusal(self._host)
         if error is not None:
             self._refuse_stale(request, error, is_final=is_final)
+            return
+        if not (is_final or has_confirmed_history(self._host)):
+            self._put_off(request)
+            self._host.read(Confirmation(self._go_on, lambda _: self.leave(_UNCONFIRMED)))
             return
         revision = self._host.machine.kv.revision
         free_ids = (one for one in count(self._next_id) if one not in self._watchers)
