@@ -14,7 +14,7 @@ from etcdwire import messages as m
 from etcdwire.changes.events import read_rows
 from etcdwire.changes.rows import Row, change_of, lease_of, revision_of, rows_of
 from etcdwire.errors import COMPACTED
-from etcdwire.protobuf import decode
+from etcdwire.protobuf import decode, encode
 from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
@@ -33,7 +33,7 @@ from kvclient.connections.connection import Connection
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.following import where_now
 from kvclient.methods.versions import may_withhold_deletions
-from kvclient.watches import CompactedError, Cursor, Watch
+from kvclient.watches import NEEDS_LEADER, CompactedError, Cursor, Watch
 
 ALL_KEYS: Final = b"\0"
 ANSWERS_MAX: Final = 64
@@ -57,6 +57,7 @@ NAMESPACE: Final = (
 STALLED: Final = (
     "No changes come through the proxy: watching anew. Name the members in --endpoints if you can"
 )
+_RANGE: Final = b"/etcdserverpb.KV/Range"
 Batch = tuple[list[Row], set[int]]
 """Whole revisions, and the leases that they name; none is a sign of life."""
 Answer = tuple[Batch, float, int] | Exception
@@ -494,10 +495,17 @@ def _read(
 
 
 def _pull(client: Client, cursor: RowCursor, ended: threading.Event) -> Iterator[Batch]:
-    """What raftkvd passes on, over one connection after the other."""
+    """What raftkvd passes on, over one connection after the other.
+
+    A member that no quorum confirms may have missed a copy, and then has another history. It is read
+    only when no endpoint does better: it may have the last changes of a cluster that is lost.
+    """
+    failures_count = 0
 
     def dial() -> Connection:
         connection = client.dial()
+        if failures_count <= len(client.endpoints):
+            _await_quorum(client, connection)
         cursor.endpoint = connection.endpoint
         return connection
 
@@ -505,10 +513,27 @@ def _pull(client: Client, cursor: RowCursor, ended: threading.Event) -> Iterator
         try:
             for cluster_id, rows in pull_changes(client, cursor.next_revision - 1, dial):
                 cursor.demand_cluster(cluster_id)
+                failures_count = 0
                 leases = {lease for row in rows if (lease := lease_of(row[1]))}
                 yield cursor.taken if cursor.take_rows(rows, leases) else ([], set())
                 if ended.is_set():
                     return
         except Unavailable:
+            failures_count += 1
             client.next_endpoint()
             ended.wait(PAUSE_S)
+
+
+def _await_quorum(client: Client, connection: Connection) -> None:
+    """Let the member catch up, or close the connection. A cluster that has retired refuses afterwards.
+
+    Raises:
+        Unavailable: it has not.
+    """
+    request = encode(where_now(ALL_KEYS))
+    try:
+        with contextlib.suppress(RequestError):
+            connection.unary(_RANGE, request, client.share_s, (*client.metadata(), *NEEDS_LEADER))
+    except BaseException:
+        connection.close()
+        raise

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 from kvclient import Client, Unavailable
+from kvclient.archive.collector import Collector
+from kvclient.archive.following import Following
 from kvclient.archive.phases import read_part
 from kvclient.watches import WATCH_PATH, Cursor
 from raftkv.replica.members.levels import STANDBYS
@@ -256,6 +259,27 @@ def test_a_member_that_missed_the_copy_shows_no_change_that_was_given_up(tmp_pat
         old.relays.conditions.cut = set()
         wait_for(lambda: isinstance(watch_first(stale, 3), list), 30, "it has caught up")
         assert watch_first(stale, 3) == [b"new"]
+
+
+def test_an_archiver_passes_over_a_member_that_missed_the_copy(tmp_path: Path) -> None:
+    """After a break it takes the next endpoint."""
+    with (
+        missed_copy(tmp_path) as (source, old),
+        old.client([*old.endpoints[1:], old.endpoints[0]]) as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        collector = Collector(3)
+        following = Following(client, collector, lambda *_: None, print)
+        running = pool.submit(following.run)
+        try:
+            wait_for(lambda: collector.next_revision > 3, 20, "it archives")
+            old.members[1].kill()
+            old.members[1].start()
+            last = source.put("a", "last")
+            wait_for(lambda: running.done() or collector.next_revision > last, 30, "it goes on")
+        finally:
+            following.stop()
+        running.result()
 
 
 def test_changes_do_not_wait_for_a_stale_member_that_shares_its_host_name(
