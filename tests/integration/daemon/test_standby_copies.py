@@ -72,6 +72,44 @@ def test_a_leader_begins_no_copy_over_the_one_in_its_log(tmp_path: Path) -> None
     assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 5)
 
 
+class NearlyFilled(HeldImport):
+    """Leads in the middle of a copy. Its log has the end, which is applied before anything new."""
+
+    def __init__(self, source_id: int) -> None:
+        super().__init__()
+        self.may_go_on.set()
+        self.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN, source_id=source_id)))
+        number = self.machine.standby.number
+        self._log = [StandbyCommand(StandbyOp.COMPLETE, number, source_id=source_id, revision=50)]
+
+    def propose(self, command: bytes, waiter: Waiter) -> None:
+        while self._log:
+            self.apply(encode_standby(self._log.pop()))
+        super().propose(command, waiter)
+
+
+def test_a_leader_keeps_the_copy_whose_end_is_only_in_its_log(tmp_path: Path) -> None:
+    """Its primary has lost its data. That protects a whole copy, but not a part of one."""
+    with Cluster("raftkv", tmp_path) as primary, primary.client() as source:
+        source.put("anew", "1")
+        host, progress = NearlyFilled(source.status().cluster_id), Progress(0)
+        settings, spool = FollowSettings(tuple(primary.endpoints)), tmp_path / "spool"
+        follower = Follower(
+            cast(Any, host), settings, spool, progress, LargeRevisions(), ask_room=Room
+        )
+        follower.start()
+        try:
+            wait_for(
+                lambda: "what is here stays" in progress.error or host.machine.kv.revision == 2,
+                60,
+                "it has decided",
+            )
+        finally:
+            follower.stop()
+            follower.join()
+    assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 50)
+
+
 @pytest.mark.parametrize("history", ["whole", "compacted"])
 def test_changes_that_were_read_meanwhile_are_kept(history: str, tmp_path: Path) -> None:
     host = HeldImport()

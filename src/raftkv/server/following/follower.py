@@ -191,8 +191,10 @@ class Follower(threading.Thread):
         source, self._is_broken = self._source, False
         self._term = ask_loop(self._host, lambda: self._host.term)
         standing = ask_loop(self._host, self._look)
-        if standing.state.phase == Phase.PRIMARY:
-            confirm_leadership(self._host)  # after a crash its log may hold a whole copy
+        if standing.state.phase == Phase.COPYING:
+            self._demand_room()  # a full log would confirm nothing, and not say why
+        if standing.state.phase in (Phase.PRIMARY, Phase.COPYING):
+            confirm_leadership(self._host)  # its log may hold a whole copy, or the end of one
             standing = ask_loop(self._host, self._look)
         if standing.state.phase == Phase.PRIMARY:
             self._begin(0)  # no writes from now on, even if the primary cannot be reached
