@@ -209,12 +209,13 @@ def _refuse_phase(state: StandbyState) -> RequestError:
 def has_broken_off(before: StandbyState, now: StandbyState) -> bool:
     """Whether nothing follows on what a member showed before it skipped entries.
 
-    It missed a copy that took the place of all keys, or that another cluster took over.
+    It missed a copy that took the place of all keys, or that another cluster took over. A copy that
+    was promoted at the former one's revision looks like a handing over that came to nothing: both count.
     """
     if now.phase == Phase.RETIRED:
         return before.phase != Phase.RETIRED
     is_copy = now.phase in (Phase.COPYING, Phase.FOLLOWING)
-    return now.number != before.number and (is_copy or now.promoted_at != before.promoted_at)
+    return now.number != before.number and (is_copy or now.promoted_at != 0)
 
 
 def describe(state: StandbyState) -> str:

@@ -298,6 +298,22 @@ def test_watches_end_on_a_member_that_got_the_other_history_as_a_snapshot() -> N
         assert (lagging.machine.stranded is not None) == is_over, steps
 
 
+def test_watches_end_on_a_member_that_missed_a_second_promotion_at_the_same_revision() -> None:
+    """Two rehearsals beside an idle primary."""
+    primary = Member()
+    primary.put(b"a")
+    lagging, other = following(primary), following(primary)
+    for member in (lagging, other):
+        member.do(StandbyOp.PROMOTE, is_forced=True)
+        member.put(b"given up")
+    other.do(StandbyOp.RETIRE, is_forced=True)
+    following(primary, other).do(StandbyOp.PROMOTE, is_forced=True)
+    assert other.machine.standby.promoted_at == lagging.machine.standby.promoted_at
+    lagging.machine.stranded = None
+    lagging.machine.replace(other.machine)
+    assert lagging.machine.stranded is not None
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_a_scrub_reads_the_rows_that_it_was_asked_of_or_none(seed: int) -> None:
     """A member that catches up begins it many entries later; for other rows it would be stopped."""
