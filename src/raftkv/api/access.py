@@ -106,7 +106,7 @@ def identify(host: Host, caller: Caller) -> Identity:
     rights = auth.rights_of(name)
     if rights is None:
         raise PERMISSION_DENIED.copy()
-    return Identity(name, auth.revision, rights)
+    return Identity(name, auth, rights)
 
 
 def is_token_ahead(host: Host, caller: Caller) -> bool:
@@ -278,7 +278,7 @@ class GuardedCall:
     def begin(self, length: int) -> BodyWriter | None:
         """Begin to answer, unless the rights that it rests on have changed."""
         identity = self.identity
-        if identity is not None and identity.revision != self._host.machine.auth.revision:
+        if identity is not None and identity.is_outdated(self._host.machine.auth):
             self.fail(AUTH_OLD_REVISION)
             return None
         return self._call.begin(length)
@@ -288,7 +288,7 @@ class GuardedCall:
         identity = self.identity
         if (
             identity is not None
-            and identity.revision != self._host.machine.auth.revision
+            and identity.is_outdated(self._host.machine.auth)
             and not identity.is_applied
         ):
             self.fail(AUTH_OLD_REVISION)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError, Code
 from etcdwire.protobuf import DecodeError
-from raftkv.api.host import Host, error_of
+from raftkv.api.host import Host, Waiter, error_of
 from raftkv.auth.rights import Rights
+from raftkv.auth.state import AuthState
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
 from raftkv.replica.members.levels import STANDBYS
@@ -23,14 +25,19 @@ HISTORY_AGE_S: Final = 2.0
 class Identity:
     """A user, and what the user may do at one auth revision."""
 
-    __slots__ = ("is_applied", "name", "revision", "rights")
+    __slots__ = ("_auth", "is_applied", "name", "revision", "rights")
 
-    def __init__(self, name: str, revision: int, rights: Rights) -> None:
+    def __init__(self, name: str, auth: AuthState, rights: Rights) -> None:
         self.name = name
-        self.revision = revision
+        self._auth = auth
+        self.revision = auth.revision
         self.rights = rights
         self.is_applied = False
         """What was asked is done or begun, after the revision was checked: it is not repeated."""
+
+    def is_outdated(self, auth: AuthState) -> bool:
+        """Whether the rights may have changed. A copy may bring others at the same revision."""
+        return auth is not self._auth or auth.revision != self.revision
 
 
 class BodyWriter(Protocol):
@@ -143,15 +150,49 @@ def undecodable(error: DecodeError) -> ApiError:
     return ApiError(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
-def as_caller(call: Call, command: bytes) -> bytes:
-    """A command that is void once its caller's rights may have changed."""
-    who = call.identity
-    return command if who is None else encode_as_user(who.name, who.revision, command)
+def propose_as(host: Host, who: Identity | None, command: bytes, waiter: Waiter) -> None:
+    """Replicate a command that is void once its caller's rights may have changed.
+
+    The log compares auth revisions, which tell nothing between two histories. So a member that may
+    have missed a copy catches up first.
+    """
+    if who is None:
+        host.propose(command, waiter)
+        return
+    command = encode_as_user(who.name, who.revision, command)
+    if has_confirmed_history(host):
+        host.propose(command, waiter)
+    else:
+        host.read(_HeldWrite(host, who, command, waiter))
+
+
+@dataclass(frozen=True, slots=True)
+class _HeldWrite:
+    """Waits for a read round (``host.Waiter``)."""
+
+    host: Host
+    who: Identity
+    command: bytes
+    waiter: Waiter
+
+    def applied(self, result: object) -> None:
+        """Never called for a read."""
+
+    def ready(self) -> None:
+        """Propose it, or have it checked again."""
+        if self.who.is_outdated(self.host.machine.auth):
+            self.waiter.applied(AUTH_OLD_REVISION)
+        else:
+            self.host.propose(self.command, self.waiter)
+
+    def rejected(self, rejection: Rejected) -> None:
+        """It was not proposed."""
+        self.waiter.rejected(rejection)
 
 
 def propose(host: Host, call: Call, command: bytes) -> None:
     """Replicate a v3 write on behalf of its caller and answer with the result."""
-    host.propose(as_caller(call, command), WriteWaiter(host, call))
+    propose_as(host, call.identity, command, WriteWaiter(host, call))
 
 
 def demand_keys(host: Host) -> None:
@@ -308,7 +349,7 @@ def read(host: Host, call: Call, answer: Callable[[Call], None]) -> None:
 
     def go_on(call: Call) -> None:
         identity = call.identity
-        is_outdated = identity is not None and identity.revision != host.machine.auth.revision
+        is_outdated = identity is not None and identity.is_outdated(host.machine.auth)
         if is_outdated or is_unidentified(host, call):
             call.fail(AUTH_OLD_REVISION)
         else:

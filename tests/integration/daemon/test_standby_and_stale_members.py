@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 
-from kvclient import Client, Unavailable
+from kvclient import Client, RequestError, Unavailable
 from kvclient.archive.collector import Collector
 from kvclient.archive.following import Following
 from kvclient.archive.phases import read_part
@@ -157,20 +157,30 @@ def test_a_member_that_missed_the_promotion_sends_no_lease_to_the_old_primary(
                 assert client.lease_keep_alive(5) == 600
 
 
+@contextmanager
+def filled(folder: Path, *flags: str) -> Iterator[tuple[Client, RelayedCluster]]:
+    """(client of a primary, its standby). After a promotion it follows again once it retires."""
+    (folder / "old").mkdir()
+    with Cluster("raftkv", folder) as new, new.client() as source:
+        flags = ("--follow", new.endpoints[0], *flags)
+        with (
+            RelayedCluster("raftkv", folder / "old", flags=flags) as old,
+            old.client(old.endpoints[-1:]) as last,
+        ):
+            wait_for(lambda: read_part(last).phase == "following", 20, "it is filled")
+            yield source, old
+
+
 def test_the_command_line_finds_the_leader_of_an_old_primary_behind_a_stale_member(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The first endpoint still takes its cluster for a primary, and the second one does not lead."""
-    (tmp_path / "old").mkdir()
     with (
-        Cluster("raftkv", tmp_path) as new,
-        new.client() as source,
-        RelayedCluster("raftkv", tmp_path / "old", flags=("--follow", new.endpoints[0])) as old,
+        filled(tmp_path) as (source, old),
         old.client(old.endpoints[:1]) as client,
         old.client(old.endpoints[-1:]) as stale,
     ):
         command = ["--endpoints", ",".join(old.endpoints[::-1]), "standby"]
-        wait_for(lambda: read_part(stale).phase == "following", 20, "it is filled")
         assert standby_command(old, "promote", "--force") == 0
         stale.put("a", "given up")
         strand_last(old)
@@ -216,11 +226,8 @@ def test_a_member_that_missed_the_copy_sends_no_write_to_the_old_primary(tmp_pat
 @contextmanager
 def missed_copy(folder: Path) -> Iterator[tuple[Client, RelayedCluster]]:
     """(client of a primary, its standby). The standby's last member has another revision 3."""
-    (folder / "old").mkdir()
     with (
-        Cluster("raftkv", folder) as new,
-        new.client() as source,
-        RelayedCluster("raftkv", folder / "old", flags=("--follow", new.endpoints[0])) as old,
+        filled(folder) as (source, old),
         old.client(old.endpoints[:1]) as client,
         old.client(old.endpoints[-1:]) as stale,
     ):
@@ -240,7 +247,9 @@ def watch_first(client: Client, revision: int) -> list[bytes] | str:
     cursor = Cursor(b"a", b"", revision)
     try:
         with closing(client.dial()) as connection:
-            _, stream = connection.open(WATCH_PATH, cursor.request(), end=False, timeout_s=20)
+            _, stream = connection.open(
+                WATCH_PATH, cursor.request(), end=False, timeout_s=20, metadata=client.metadata()
+            )
             answers = (cursor.take(body, "") for body in connection.messages(stream, 20))
             events = next(answer.events for answer in answers if answer and answer.events)
     except Unavailable as error:
@@ -259,6 +268,51 @@ def test_a_member_that_missed_the_copy_shows_no_change_that_was_given_up(tmp_pat
         old.relays.conditions.cut = set()
         wait_for(lambda: isinstance(watch_first(stale, 3), list), 30, "it has caught up")
         assert watch_first(stale, 3) == [b"new"]
+
+
+@pytest.mark.parametrize(
+    "ask",
+    [lambda client: client.put("a", "late"), lambda client: client.get("a")],
+    ids=["put", "get"],
+)
+def test_a_member_that_missed_the_copy_goes_by_no_right_that_was_given_up(
+    ask: Callable[[Client], object], tmp_path: Path
+) -> None:
+    """Both histories have changed their users equally often, so the auth revision is the same."""
+
+    def secure(client: Client, favourite: str) -> None:
+        for name in ("root", "tester", "app"):
+            client.user_add(name, "secret")
+        for name in ("root", favourite):
+            client.user_grant_role(name, "root")
+        client.auth_enable()
+
+    (password := tmp_path / "password").write_text("secret")
+    flags = ("--follow-user", "root", "--follow-password-file", str(password))
+    with (
+        filled(tmp_path, *flags) as (source, old),
+        old.client(old.endpoints[:1], username="root", password="secret") as root,
+        old.client(old.endpoints[-1:], username="tester", password="secret") as tester,
+        ThreadPoolExecutor() as pool,
+    ):
+        command = ["--endpoints", old.endpoints[0], "--user", "root:secret", "standby"]
+        assert standby_command(old, "promote", "--force") == 0
+        old.lead(old.members[0])
+        with old.client() as client:
+            secure(client, "tester")
+        tester.put("a", "given up")
+        source.put("a", "new")
+        secure(source, "app")
+        old.cut_off(old.members[-1])
+        assert run([*command, "retire"]) == 0
+        wait_for(lambda: read_part(root).phase == "following", 20, "it has the copy")
+        assert run([*command, "promote", "--force"]) == 0
+        wait_for(lambda: "has not caught up" in watch_first(tester, 1), 20, "it has doubts")
+        asked = pool.submit(ask, tester)
+        old.relays.conditions.cut = set()
+        with pytest.raises(RequestError, match="permission denied"):
+            asked.result()
+        assert root.get("a") == b"new"
 
 
 def test_an_archiver_passes_over_a_member_that_missed_the_copy(tmp_path: Path) -> None:

@@ -16,11 +16,11 @@ from typing import Final
 
 from etcdwire.errors import ApiError
 from raftkv.api.access import caller_of, identify, when_caught_up
-from raftkv.api.calls import Identity
-from raftkv.api.host import Host
+from raftkv.api.calls import Identity, propose_as
+from raftkv.api.host import Host, Waiter
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest
 from raftkv.auth.v2_state import GUEST, ROOT
-from raftkv.replica.codecs.commands import encode_as_user, encode_v2_checked
+from raftkv.replica.codecs.commands import encode_v2_checked
 
 _DENIED: Final = b'{"message":"Insufficient credentials"}'
 _KEY_DENIED: Final = (
@@ -69,16 +69,16 @@ def is_outdated(host: Host, request: HttpRequest) -> bool:
 
     A linearizable read has to ask when it is confirmed: this member may have been behind.
     """
-    return request.checked_at != _revisions(host)
+    who = request.identity
+    has_changed = who is not None and who.is_outdated(host.machine.auth)
+    return has_changed or request.checked_at != _revisions(host)
 
 
-def wrap(request: HttpRequest, command: bytes) -> bytes:
-    """A command as it has to be proposed: with the revision of what was checked."""
+def propose_checked(host: Host, request: HttpRequest, command: bytes, waiter: Waiter) -> None:
+    """Replicate a command with the revision of what was checked."""
     if request.v2_revision is not None:
-        return encode_v2_checked(request.v2_revision, command)
-    if request.identity is not None:
-        return encode_as_user(request.identity.name, request.identity.revision, command)
-    return command
+        command = encode_v2_checked(request.v2_revision, command)
+    propose_as(host, request.identity, command, waiter)
 
 
 def may_use(host: Host, request: HttpRequest, path: str, *, writes: bool, recursive: bool) -> bool:
@@ -184,7 +184,7 @@ def _admit_v3(
         if is_right and is_outdated(host, request):  # the password may be another one by now
             admit(host, request, reply, proceed)
         elif is_right and (rights := auth.rights_of(pair[0])) is not None:
-            _admit(host, request, reply, Identity(pair[0], auth.revision, rights), proceed)
+            _admit(host, request, reply, Identity(pair[0], auth, rights), proceed)
         else:
             refuse(host, request, reply, proceed)
 

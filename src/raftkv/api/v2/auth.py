@@ -10,7 +10,7 @@ from etcdwire.texts.json_v3 import JsonError, read_document
 from raftkv.api.calls import demand_keys
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
-from raftkv.api.v2.access import admit, deny, is_outdated, wrap
+from raftkv.api.v2.access import admit, deny, is_outdated, propose_checked
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.v2_state import ROOT, V2AuthError, V2AuthOp, is_empty, kv_of
 from raftkv.replica.codecs.commands import encode_v2_auth
@@ -139,8 +139,7 @@ def _propose(
         _respond(host, reply, 409, {"message": error.message})
         return
     data = json.dumps(body, separators=(",", ":"), sort_keys=True).encode()
-    command = wrap(request, encode_v2_auth(op, data))
-    host.propose(command, _WriteWaiter(host, request, reply))
+    propose_checked(host, request, encode_v2_auth(op, data), _WriteWaiter(host, request, reply))
 
 
 def _respond(host: Host, reply: HttpReply, status: int, document: Any) -> None:

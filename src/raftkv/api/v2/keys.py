@@ -102,9 +102,8 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, has_read: bool
         host.read(_ReadWaiter(host, request, reply, go_on))
         return
     command = encode_v2(_to_command(host, request.method, parameters))
-    if request.identity is not None or request.v2_revision is not None:
-        command = v2_access.wrap(request, command)
-    host.propose(command, _WriteWaiter(host, reply, request, no_value=parameters.no_value))
+    waiter = _WriteWaiter(host, reply, request, no_value=parameters.no_value)
+    v2_access.propose_checked(host, request, command, waiter)
 
 
 def _read_set(request: HttpRequest) -> tuple[bytes, bytes] | None:

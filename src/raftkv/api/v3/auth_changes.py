@@ -10,7 +10,7 @@ from typing import Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, TOO_MANY_REQUESTS, ApiError
 from raftkv.api.access import GuardedCall
-from raftkv.api.calls import Call, LongCall, WriteWaiter, as_caller, demand_keys, propose
+from raftkv.api.calls import Call, LongCall, WriteWaiter, demand_keys, propose, propose_as
 from raftkv.api.host import Host, error_of
 from raftkv.replica.effects import Rejected
 
@@ -56,7 +56,7 @@ class _Change:
         except ApiError as error:
             self._end(error)
         else:
-            self._host.propose(as_caller(self._call, self._command), self)
+            propose_as(self._host, self._call.identity, self._command, self)
 
     def applied(self, result: object) -> None:
         """Answer, unless a change from another member came first."""

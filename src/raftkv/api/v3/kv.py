@@ -25,10 +25,10 @@ from raftkv.api.calls import (
     Call,
     LongCall,
     WriteWaiter,
-    as_caller,
     demand_keys,
     is_unidentified,
     propose,
+    propose_as,
     read,
 )
 from raftkv.api.freshness import parse_age
@@ -58,7 +58,7 @@ SERIALIZABLE = b"\x38\x01"
 
 def put(host: Host, call: Call, data: bytes) -> None:
     accept_put(host, call, data)
-    host.propose(as_caller(call, PUT_COMMAND + data), WriteWaiter(host, call))
+    propose_as(host, call.identity, PUT_COMMAND + data, WriteWaiter(host, call))
 
 
 def accept_put(host: Host, call: Call, data: bytes) -> bytes:

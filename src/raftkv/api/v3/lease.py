@@ -15,10 +15,10 @@ from raftkv.api.calls import (
     Call,
     Confirmation,
     WriteWaiter,
-    as_caller,
     demand_keys,
     find_stale_refusal,
     propose,
+    propose_as,
     read,
 )
 from raftkv.api.host import Host, error_of
@@ -50,7 +50,7 @@ def revoke(host: Host, call: Call, data: bytes) -> None:
     """LeaseRevoke: its keys go in one revision, however many."""
     demand_keys(host)
     command = encode_revoke(decode_request(m.LeaseRevokeRequest, data).ID)
-    host.propose(as_caller(call, command), _RevokeWaiter(host, call))
+    propose_as(host, call.identity, command, _RevokeWaiter(host, call))
 
 
 class _RevokeWaiter(WriteWaiter):

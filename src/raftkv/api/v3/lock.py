@@ -277,7 +277,7 @@ class _Candidacy:
         rights = auth.rights_of(before.name)
         if rights is None:
             raise PERMISSION_DENIED.copy()
-        return Identity(before.name, auth.revision, rights)
+        return Identity(before.name, auth, rights)
 
     def leave(self, error: ApiError) -> None:
         """The caller is refused: leave the queue, as etcd does."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from etcdwire.errors import ApiError
 from raftkv.api.audit.lines import PUT, AuditSink, Sender, request_of_put
-from raftkv.api.calls import Call, WriteWaiter, as_caller, note_done
+from raftkv.api.calls import Call, WriteWaiter, note_done, propose_as
 from raftkv.api.host import Host
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.api.v3.kv import PUT_COMMAND, accept_put
@@ -33,7 +33,7 @@ class AuditedPut(UnaryCall):
         self.key = accept_put(host, call, data)
         waiter = _AuditedWaiter(host, call)
         waiter.put = self
-        host.propose(as_caller(call, PUT_COMMAND + data), waiter)
+        propose_as(host, call.identity, PUT_COMMAND + data, waiter)
 
     def fail(self, error: ApiError) -> None:
         """Answer with a status only, and log it."""
