@@ -114,7 +114,7 @@ class Story:
     def _begin(self) -> None:
         """The first time is told at once, ahead of any entry."""
         self.leader = self.chance.choice(self.members)
-        self.leader.told.is_shared = True
+        self.leader.told.tell(lambda _: True)
         for member in self.members:
             member.told.hear(self.leader.clock.now_ms())
 

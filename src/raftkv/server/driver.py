@@ -618,8 +618,8 @@ class Driver:
     def tell_time(self) -> None:
         """As leader, tell all members what time it is: a TTL of version 2 may begin on any of them."""
         self._time.clock.approach_time_of_day()
-        if self.leader_id == self.member_id and self.peers.tell_time(self.now_ms):
-            self._time.is_shared = True
+        if self.leader_id == self.member_id:
+            self._time.tell(self.peers.tell_time)
         if self._time.is_shared:  # a wrong time that is only this member's shall end with it
             self._clock_note.keep(self._time.clock.find_lag())
 

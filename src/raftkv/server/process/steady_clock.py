@@ -115,6 +115,11 @@ class ToldTime:
         is_old = self._told_ms is not None and self.clock.now_ms() - self._told_ms > STALE_MS
         return is_old or self._is_reading
 
+    def tell(self, send: Callable[[int], bool]) -> None:
+        """As leader; ``send`` says whether all members go by the leader's time."""
+        if send(self.clock.now_ms()):
+            self.is_shared = True
+
     def hear(self, told_ms: int) -> None:
         """The leader's clock showed this some time ago."""
         clock, self._told_ms = self.clock, told_ms
