@@ -37,7 +37,7 @@ from kvclient import Client, KvClientError
 from kvclient.methods.applied_index import replays_refused_writes, save_applied_index
 from kvclient.methods.maintenance import Alarm
 from kvclient.methods.versions import read_version
-from kvclient.releases import is_before
+from kvclient.releases import is_before, parse_version
 
 ALARM: Final = m.AlarmType.CORRUPT
 KIND: Final = "CORRUPT"
@@ -80,9 +80,10 @@ def demand_one_release(versions: Iterable[str]) -> None:
         KvClientError: they may not, as some are of an earlier release than 3.6, and others of another.
     """
     known = [version for version in versions if version]
-    releases = sorted({".".join(version.split(".")[:2]) for version in known})
+    releases = sorted({parse_version(version)[:2] for version in known})
     if len(releases) > 1 and any(map(_needs_guard, known)):
-        raise KvClientError(_UPGRADING.format(" and ".join(releases)))
+        names = (".".join(map(str, release)) for release in releases)
+        raise KvClientError(_UPGRADING.format(" and ".join(names)))
 
 
 def list_stops(client: Client) -> list[Alarm]:
