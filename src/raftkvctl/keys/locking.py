@@ -92,8 +92,7 @@ def _read_place(client: Client, candidate: Lock | Election) -> m.RangeResponse:
     Raises:
         LockLostError: the key is gone.
     """
-    request = m.RangeRequest(candidate.key)
-    answer = client.call(b"/etcdserverpb.KV/Range", request, m.RangeResponse)
+    answer = client.range(m.RangeRequest(candidate.key))
     if [row.create_revision for row in answer.kvs] != [candidate.fencing_token]:
         raise LockLostError("session expired: its key was deleted")
     return answer
