@@ -72,17 +72,25 @@ OWN_V2_INDEX: Final = b"v2_index"
 _REVISION: Final = struct.Struct(">QcQ")
 _U64: Final = struct.Struct(">Q")
 _TOMBSTONE: Final = b"t"
+_ENDING_S: Final = 1
+"""Left to a lease that has expired and lost some of its keys; etcd is to end it, too."""
 _SUB_MASK: Final = (1 << SUB_BITS) - 1
 REVISION_BYTES: Final = _REVISION.size
 
 
 @changeable
 class LeaseRow(Message):
-    """``leasepb.Lease``: a remaining time of 0 means all of it."""
+    """``leasepb.Lease``: a remaining time of 0 means all of it.
+
+    An etcd without checkpoints, which is the default, never clears ``RemainingTTL``. Each renewal then
+    gives only that time, and promises all. So we note ours in a field that etcd skips.
+    """
 
     ID: int = of(1, "int64")
     TTL: int = of(2, "int64")
     RemainingTTL: int = of(3, "int64")
+    noted_s: int = of(100, "int64")
+    """Ours: the remaining time."""
 
 
 class ForeignRowError(ValueError):
@@ -173,12 +181,38 @@ def export_leases(lessor: Lessor) -> list[tuple[bytes, bytes]]:
     """The rows of ``lease``; one that is ending becomes one with a second to live."""
     rows = []
     for lease_id, lease in lessor.leases.items():
-        remaining_s = 1 if lease.is_ending else lease.remaining_s
-        if remaining_s == lease.granted_s:
-            remaining_s = 0
-        row = encode(LeaseRow(lease_id, lease.granted_s, remaining_s))
-        rows.append((lease_id.to_bytes(8, "big", signed=True), row))
+        row = LeaseRow(lease_id, lease.granted_s)
+        if lease.is_ending:
+            row.RemainingTTL = _ENDING_S
+        elif lease.remaining_s != lease.granted_s:
+            row.noted_s = lease.remaining_s
+        rows.append((lease_id.to_bytes(8, "big", signed=True), encode(row)))
     return sorted(rows)
+
+
+def read_leases(database: Database) -> Iterator[tuple[bytes, bytes]]:
+    """The rows of ``lease``, as ``export_leases`` writes them.
+
+    An etcd carries our note along while it renews the lease, so there it is stale. Former versions wrote
+    the note into etcd's field.
+
+    Raises:
+        ForeignRowError: a row that is no lease.
+    """
+    for key, value in database.rows(LEASE):
+        row = _decode_lease(value)
+        if database.has_commits:
+            row.noted_s = 0
+        elif row.RemainingTTL > _ENDING_S:
+            row.noted_s, row.RemainingTTL = row.RemainingTTL, 0
+        yield key, encode(row)
+
+
+def _decode_lease(value: bytes) -> LeaseRow:
+    try:
+        return decode(LeaseRow, value)
+    except DecodeError as error:
+        raise ForeignRowError(f"a lease cannot be read: {error}") from None
 
 
 def import_leases(values: Iterable[bytes]) -> Lessor:
@@ -189,15 +223,12 @@ def import_leases(values: Iterable[bytes]) -> Lessor:
     """
     lessor = Lessor()
     for value in values:
-        try:
-            row = decode(LeaseRow, value)
-        except DecodeError as error:
-            raise ForeignRowError(f"a lease cannot be read: {error}") from None
+        row = _decode_lease(value)
         if not row.ID or not 0 < row.TTL <= TTL_MAX_S or row.ID in lessor.leases:
             raise ForeignRowError(f"{row.ID} with a time of {row.TTL} s is no lease")
         lessor.grant(row.ID, row.TTL)
-        if row.RemainingTTL > 0:
-            lessor.checkpoint(row.ID, row.RemainingTTL)
+        if (remaining_s := row.noted_s or row.RemainingTTL) > 0:
+            lessor.checkpoint(row.ID, remaining_s)
     return lessor
 
 

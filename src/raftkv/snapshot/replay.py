@@ -60,7 +60,7 @@ def merge_leases(
 
     Changes know better: a lease may have ended since the snapshot, and been granted again.
     """
-    rows = dict(database.rows(form.LEASE))
+    rows = dict(form.read_leases(database))
     for lease, granted_s in (continuation.leases if continuation else {}).items():
         key = lease.to_bytes(8, "big", signed=True)
         if granted_s or key not in rows:

@@ -14,7 +14,12 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.changes.rows import Row
+from etcdwire.protobuf import encode
 from kvclient import Client
+from raftkv.bbolt.reader import Database
+from raftkv.bbolt.writer import write_database
+from raftkv.lease.lessor import Lessor
+from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.replay import write_replayed
 from tests.integration.daemon.test_restore import control, read_v2, run_control
 from tests.kit.servers import Cluster, Process, command_of, free_ports, is_healthy
@@ -286,5 +291,51 @@ def test_v2_from_before_a_move_to_etcd_does_not_come_back(
             for page, name in (("keys", b'"/dir"'), ("auth/roles", b'"r"')):
                 command = ["curl", "-sSf", f"{process.client_url}/v2/{page}"]
                 assert (name in subprocess.check_output(command, timeout=10)) == has_v2
+        finally:
+            process.kill()
+
+
+@needs_etcd
+@pytest.mark.parametrize("is_former", [False, True])
+def test_a_renewal_at_etcd_gives_the_whole_time(
+    ours: tuple[Path, dict[str, str], int], tmp_path: Path, is_former: bool
+) -> None:
+    """What was left of a lease counts for a raftkvd, until an etcd may have renewed it."""
+    lessor = Lessor()
+    lessor.grant(7, 3600)
+    lessor.checkpoint(7, 600)
+    ((key, row),) = form.export_leases(lessor)
+    if is_former:
+        row = encode(form.LeaseRow(7, 3600, RemainingTTL=600))
+    written, saved, theirs = (tmp_path / f"{name}.db" for name in ("written", "saved", "theirs"))
+    with Database(ours[0]) as database, written.open("wb") as file:
+        buckets = {name: list(database.rows(name)) for name in database.bucket_names()}
+        buckets[form.LEASE].insert(0, (key, row))
+        write_database(file, buckets.items())
+    write_replayed(written, saved, NoChanges())
+
+    def read_left_s(client: Client) -> int:
+        found = client.lease_time_to_live(7)
+        assert found is not None
+        return found.left_s
+
+    source, flags = (saved, []) if is_former else (written, ["--skip-hash-check"])
+    there = tmp_path / "there"
+    etcdctl("snapshot", "restore", str(source), "--data-dir", str(there), *RESTORED_AS, *flags)
+    process = start("etcd", there, [])
+    try:
+        with Client([process.client_url]) as client, theirs.open("wb") as file:
+            assert client.lease_keep_alive(7) == 3600
+            assert read_left_s(client) > 3500
+            client.snapshot(file.write)
+    finally:
+        process.kill()
+    for path, left_s in ((saved, 600), (theirs, 3600)):
+        back = tmp_path / f"from-{path.stem}"
+        control("snapshot", "restore", str(path), "--data-dir", str(back), *RESTORED_AS)
+        process = start("raftkv", back, [])
+        try:
+            with Client([process.client_url]) as client:
+                assert abs(read_left_s(client) - left_s) < 100
         finally:
             process.kill()

@@ -15,7 +15,7 @@ def test_changes_know_the_time_of_a_lease_that_was_granted_again() -> None:
         return lease.to_bytes(8, "big", signed=True), encode(LeaseRow(lease, granted_s))
 
     stored = [row(1, 100), row(2, 100), row(3, 100)]
-    database = SimpleNamespace(rows=lambda _: stored)
+    database = SimpleNamespace(rows=lambda _: stored, has_commits=False)
     changes = SimpleNamespace(leases={2: 5000, 3: 0, 4: 0, -5: 700})
     found = [decode(LeaseRow, value) for _, value in merge_leases(*cast(Any, (database, changes)))]
     times = {lease.ID: lease.TTL for lease in found}
