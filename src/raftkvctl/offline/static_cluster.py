@@ -18,6 +18,8 @@ def parse_static_cluster(text: str, token: str) -> tuple[ClusterId, list[Member]
         name, equals, url = item.strip().partition("=")
         if not equals or not name or "://" not in url:
             raise UsageError(f"--initial-cluster: {item!r} is not NAME=URL")
+        if any(url in others for others in urls.values()):  # two members would have one id
+            raise UsageError(f"--initial-cluster has duplicate URL {url}")
         urls.setdefault(name, []).append(url)
     members = []
     for name, texts in sorted(urls.items()):

@@ -11,6 +11,7 @@ from pathlib import Path
 from kvclient.archive.file_locks import take_lock
 from raftkv.log.segment import sync_directory, sync_names
 from raftkv.server.disks.names import UNFINISHED
+from raftkv.server.settings.log_place import describe_misplaced_log
 from raftkvctl.options import UsageError
 
 
@@ -110,9 +111,11 @@ def making_member(data_dir: Path, log_dir: Path) -> Iterator[NewMember]:
     an unfinished one. One command at a time has it: else one would put the other's half in place.
 
     Raises:
-        UsageError: there is a member's directory.
+        UsageError: there is a member's directory, or the log would be lost in its place.
         OSError: another command is writing one, or it cannot be made.
     """
+    if problem := describe_misplaced_log(data_dir, log_dir):
+        raise UsageError(f"{problem}: choose another directory for the log")
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _locked(data_dir) as is_locked:
         demand_free(data_dir / "member")

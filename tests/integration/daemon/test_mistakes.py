@@ -192,6 +192,17 @@ def test_log_without_store_is_refused(tmp_path: Path) -> None:
     assert "damaged or not mounted" in one_line(done)
 
 
+def test_an_interrupted_copy_founds_no_empty_cluster(tmp_path: Path) -> None:
+    """rsync brings the files of a directory before those of the directories in it."""
+    with Cluster("raftkv", tmp_path) as cluster:
+        cluster.members[0].stop()
+    for path in (tmp_path / "m0" / "member").glob("*/*"):
+        path.unlink()
+    done = run(tmp_path, *flags("m0", tmp_path / "m0", free_ports(2)))
+    assert "copy it again" in one_line(done)
+    assert not list((tmp_path / "m0" / "member").glob("*/*"))
+
+
 def test_damaged_log_names_file_and_offset(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster:
         member = cluster.members[0]

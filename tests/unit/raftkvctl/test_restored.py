@@ -305,3 +305,24 @@ def test_the_status_has_a_revision_that_was_raised(
     restore.restore(tmp_path / "first.db", target, skip_hash_check=True, bump_revision=bump)
     export_file(tmp_path / "d" / "member" / "store", tmp_path / "second.db")
     assert restore.inspect(tmp_path / "second.db").revision == revision
+
+
+def test_a_restored_log_is_not_put_where_a_new_store_would_replace_it(tmp_path: Path) -> None:
+    data_dir, snapshot = tmp_path / "data", write_snapshot(tmp_path / "snapshot", b"1")
+    log = data_dir / "member" / "store" / "wal"
+    target = partial(restore.Target, "default", data_dir)
+    with pytest.raises(UsageError, match="a defragmentation replaces"):
+        restore.restore(snapshot, target(log, f"default={URL}", "t", URL), skip_hash_check=True)
+    assert not data_dir.exists()
+    restore.restore(snapshot, target(None, f"default={URL}", "t", URL), skip_hash_check=True)
+    with pytest.raises(ConfigError, match="a defragmentation replaces"):
+        move_restored_log(check(read([f"--data-dir={data_dir}", f"--wal-dir={log}"], {})))
+    assert has_member(check(read([f"--data-dir={data_dir}"], {})))
+
+
+@pytest.mark.parametrize("other", ["default", "other"])
+def test_no_url_stands_twice_in_a_restored_cluster(tmp_path: Path, other: str) -> None:
+    cluster = f"default={URL},{other}={URL}"
+    target = restore.Target("default", tmp_path / "data", None, cluster, "token", URL)
+    with pytest.raises(UsageError, match="duplicate URL"):
+        restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)

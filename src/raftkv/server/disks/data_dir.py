@@ -48,7 +48,7 @@ from raftkv.server.disks.clean_stop import take_clean_stop
 from raftkv.server.disks.names import DIVERGED, INCARNATION, UNFINISHED
 from raftkv.server.disks.read_ahead import read_ahead
 from raftkv.server.process.notify import StartProgress
-from raftkv.server.settings.config import Config
+from raftkv.server.settings.config import Config, check_log_place
 from raftkv.server.settings.flags import ConfigError
 from raftkv.store.large import LargeStore
 from raftkv.store.mvcc import KeyValueStore
@@ -134,6 +134,12 @@ def has_member(config: Config) -> bool:
     has_had_log = (member / INCARNATION).exists() or _has_log(member / "wal")
     if has_store and not has_log and has_had_log:
         raise _explain_missing_log(config)
+    if has_had_log and not has_store and config.is_new_cluster:  # who joins asks its cluster
+        raise ConfigError(
+            f"--data-dir {config.data_dir} has had a member, but its store and its log are gone: if "
+            f"it is a copy, copy it again; to begin with an empty cluster, move {member} away; "
+            "nothing was changed"
+        )
     return has_log and has_store
 
 
@@ -163,7 +169,7 @@ def move_restored_log(config: Config) -> None:
     without the flag.
 
     Raises:
-        ConfigError: there is no room for it.
+        ConfigError: there is no room for it, or it would be lost there.
     """
     member, wal = paths(config)
     usual = member / "wal"
@@ -173,6 +179,7 @@ def move_restored_log(config: Config) -> None:
     if len(segments) == 1:  # more are a copy of a member: they could not arrive at once
         segment, moved = segments[0], wal / segments[0].name
         if not _has_log(wal):
+            check_log_place(config)
             unfinished = wal / f"{segment.name}.moving"
             with _naming_full(wal, log_limits.SEGMENT_BYTES):
                 wal.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -16,6 +16,7 @@ from raftkv.server.settings.client_policy import ClientPolicy, read_client_polic
 from raftkv.server.settings.flag_values import ConfigError, parse_duration_s, unquote
 from raftkv.server.settings.flags import RawConfig
 from raftkv.server.settings.following import FollowSettings, read_following
+from raftkv.server.settings.log_place import describe_misplaced_log
 from raftkv.server.settings.workers_count import count_cores, read_workers_count
 from raftkv.store.upkeep.auto_compaction import Mode
 from raftkv.values import Member
@@ -408,15 +409,20 @@ def check_first_start(config: Config) -> None:
         ConfigError: names the flag and the remedy.
     """
     _check_names(config)
-    store = (config.data_dir / "member").resolve() / "store"
-    if config.wal_dir.resolve().is_relative_to(store):
-        raise ConfigError(
-            f"--wal-dir {config.wal_dir} lies in {store}, which a defragmentation replaces: choose "
-            "another directory"
-        )
+    check_log_place(config)
     cluster = config.initial_cluster
     if config.is_new_cluster:
         _check_founding(config, cluster)
+
+
+def check_log_place(config: Config) -> None:
+    """Check a ``--wal-dir`` that the member has not used yet.
+
+    Raises:
+        ConfigError: the log would be lost there.
+    """
+    if problem := describe_misplaced_log(config.data_dir, config.wal_dir):
+        raise ConfigError(f"--wal-dir {problem}: choose another directory")
 
 
 def _check_names(config: Config) -> None:
