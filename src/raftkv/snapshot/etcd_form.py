@@ -12,7 +12,7 @@
 | ``auth`` | ``authEnabled`` | one byte |
 | | ``authRevision`` | u64 |
 | ``authUsers``, ``authRoles`` | name | authpb.User, authpb.Role |
-| ``raftkv`` | ``format``, ``v2_index``, ``revision`` | u64; ours |
+| ``raftkv`` | ``format``, ``lease_format``, ``v2_index``, ``revision`` | u64; ours |
 | ``raftkv_v2`` | node id u64 | one node of the v2 tree; ours |
 | ``raftkv_v2_auth`` | as in the backend | v2's own users and roles; ours |
 
@@ -66,6 +66,10 @@ FINISHED_COMPACTION: Final = b"finishedCompactRev"
 CLUSTER_VERSION: Final = b"clusterVersion"
 OWN_FORMAT: Final = b"format"
 OWN_FORMAT_VERSION: Final = 1
+OWN_LEASE_FORMAT: Final = b"lease_format"
+LEASE_FORMAT_VERSION: Final = 2
+"""Absent in 1, which has the remaining time in etcd's field. It has its own number, as former releases
+refuse a higher ``format``: these can read 2, and give each lease its whole time."""
 OWN_REVISION: Final = b"revision"
 OWN_V2_INDEX: Final = b"v2_index"
 
@@ -193,19 +197,27 @@ def export_leases(lessor: Lessor) -> list[tuple[bytes, bytes]]:
 def read_leases(database: Database) -> Iterator[tuple[bytes, bytes]]:
     """The rows of ``lease``, as ``export_leases`` writes them.
 
-    An etcd carries our note along while it renews the lease, so there it is stale. Former versions wrote
-    the note into etcd's field.
+    An etcd carries our note along while it renews the lease, so there it is stale.
 
     Raises:
-        ForeignRowError: a row that is no lease.
+        ForeignRowError: a row that is no lease, or one of a newer format.
     """
+    stored = dict(database.rows(OWN)).get(OWN_LEASE_FORMAT)
+    version = 1 if stored is None else decode_number(stored, "the format of the leases")
+    if version > LEASE_FORMAT_VERSION:
+        raise ForeignRowError(f"written by a newer version (format {version} of the leases)")
     for key, value in database.rows(LEASE):
         row = _decode_lease(value)
         if database.has_commits:
             row.noted_s = 0
-        elif row.RemainingTTL > _ENDING_S:
+        elif version == 1 and row.RemainingTTL > _ENDING_S:
             row.noted_s, row.RemainingTTL = row.RemainingTTL, 0
         yield key, encode(row)
+
+
+def name_lease_format() -> tuple[bytes, bytes]:
+    """The row of ``raftkv`` that goes with the rows of ``export_leases`` and ``read_leases``."""
+    return OWN_LEASE_FORMAT, _U64.pack(LEASE_FORMAT_VERSION)
 
 
 def _decode_lease(value: bytes) -> LeaseRow:

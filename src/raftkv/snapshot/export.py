@@ -125,6 +125,7 @@ def _buckets(view: View) -> list[tuple[bytes, Iterable[Row]]]:
     members, removed = form.export_members(table.view)
     own: list[Row] = [
         (form.OWN_FORMAT, number(form.OWN_FORMAT_VERSION)),
+        form.name_lease_format(),
         (form.OWN_REVISION, number(view.number(schema.META_REVISION))),
         (form.OWN_V2_INDEX, number(view.number(schema.META_V2_INDEX))),
     ]

@@ -98,6 +98,8 @@ def _replay(
             yield name, _replay_keys(database, continuation)
         elif name == form.LEASE:
             yield name, merge_leases(database, continuation)
+        elif name == form.OWN:
+            yield name, sorted(dict([*database.rows(name), form.name_lease_format()]).items())
         elif name == form.AUTH_ROLES:
             yield name, form.read_roles(database)
         elif not (database.has_commits and name in (form.OWN_V2, form.OWN_V2_AUTH)):

@@ -14,7 +14,6 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.changes.rows import Row
-from etcdwire.protobuf import encode
 from kvclient import Client
 from raftkv.bbolt.reader import Database
 from raftkv.bbolt.writer import write_database
@@ -305,11 +304,12 @@ def test_a_renewal_at_etcd_gives_the_whole_time(
     lessor.grant(7, 3600)
     lessor.checkpoint(7, 600)
     ((key, row),) = form.export_leases(lessor)
-    if is_former:
-        row = encode(form.LeaseRow(7, 3600, RemainingTTL=600))
     written, saved, theirs = (tmp_path / f"{name}.db" for name in ("written", "saved", "theirs"))
     with Database(ours[0]) as database, written.open("wb") as file:
         buckets = {name: list(database.rows(name)) for name in database.bucket_names()}
+        if is_former:
+            row = bytes.fromhex("080710901c18d804")  # the same lease, as 47ef7f0 writes it
+            buckets[form.OWN].remove(form.name_lease_format())
         buckets[form.LEASE].insert(0, (key, row))
         write_database(file, buckets.items())
     write_replayed(written, saved, NoChanges())
