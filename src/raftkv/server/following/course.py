@@ -8,7 +8,7 @@ between here and the log, the next course begins with what the standby then has.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
@@ -99,13 +99,41 @@ def leads_in_circle(standing: Standing, status: StandbyStatusResponse, endpoints
 
     A name or a load balancer was turned to a standby, perhaps this one: nothing new comes from there.
     """
-    state, header = standing.state, status.header or m.ResponseHeader()
+    state = standing.state
+    return (
+        _is_another_standby(state, status)
+        and _is_as_before(state, endpoints)
+        and _is_as_before(state, status.other)
+    )
+
+
+def leads_back(
+    standing: Standing,
+    status: StandbyStatusResponse,
+    cluster_id: int,
+    own_urls: Collection[str],
+    list_its_urls: Callable[[], Iterable[str]],
+) -> bool:
+    """Whether who answers so is this standby itself, or follows it.
+
+    A copy would bring nothing new. And once one of itself has begun, no later leader can complete it.
+    ``list_its_urls``: those that it advertises, as standbys with the default peer URL have equal IDs.
+    """
+    if not _is_another_standby(standing.state, status):
+        return False
+    urls, header = set(own_urls), status.header or m.ResponseHeader()
+    if not urls.isdisjoint(status.other.split(",")):
+        return True
+    return header.cluster_id == cluster_id and not urls.isdisjoint(list_its_urls())
+
+
+def _is_another_standby(state: StandbyState, status: StandbyStatusResponse) -> bool:
+    """Whether a complete copy is here, and a standby answers that it was not made of."""
+    header = status.header or m.ResponseHeader()
     return (
         state.phase == Phase.FOLLOWING
         and status.phase == "following"
         and header.cluster_id != state.source_id
-        and _is_as_before(state, endpoints)
-        and _is_as_before(state, status.other)
     )
 
 

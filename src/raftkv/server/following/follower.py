@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.messages import ResponseHeader
+from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import decode, encode
 from kvclient import KvClientError
 from kvclient.archive.phases import read_status
@@ -37,6 +38,7 @@ from raftkv.server.following.course import (
     Standing,
     find_loss,
     is_no_successor,
+    leads_back,
     leads_in_circle,
     may_go_back,
 )
@@ -50,6 +52,7 @@ from raftkv.server.following.proposals import (
     Proposals,
     ask_loop,
     confirm_leadership,
+    list_client_urls,
 )
 from raftkv.server.following.room import Room
 from raftkv.server.following.source import Source
@@ -87,6 +90,10 @@ FORMER_PRIMARY: Final = (
 CIRCLE: Final = (
     "--follow now leads to a standby of these same addresses, perhaps to this one: what is here stays. "
     "Let them lead to the primary again, or if that is lost take over with `standby promote --force`"
+)
+ITSELF: Final = (
+    "--follow names this standby itself, or a standby of it: what is here stays. Give it the primary's "
+    "URLs, or if that is lost take over with `standby promote --force`"
 )
 NO_SUCCESSOR: Final = (
     "--follow does not name the cluster that took over, {}: what is here stays. Give it those URLs, or "
@@ -281,9 +288,9 @@ class Follower(threading.Thread):
             raise NotAppliedError(FORMER_PRIMARY)
         if standing.state.phase == Phase.RETIRED and status and status.phase != "primary":
             raise NotAppliedError(NO_WRITES)
-        if status is not None and leads_in_circle(standing, status, self._endpoints):
+        if status is not None and (circle := self._find_circle(standing, status)):
             source.client.next_endpoint()
-            raise NotAppliedError(CIRCLE)
+            raise NotAppliedError(circle)
         if is_no_successor(standing, self._endpoints, status.promoted_at if status else 0):
             raise NotAppliedError(NO_SUCCESSOR.format(standing.state.other))
         if standing.state.phase != Phase.FOLLOWING and source.has_retired_for(
@@ -294,6 +301,17 @@ class Follower(threading.Thread):
         # A restored cluster has another ID than the one that its etcd stopped for.
         if standing.state.phase == Phase.RETIRED and source.has_retired(status):
             raise NotAppliedError(NO_WRITES)
+
+    def _find_circle(self, standing: Standing, status: StandbyStatusResponse) -> str:
+        """Why nothing new can come from the standby that answers so; empty if it can."""
+
+        def list_its_urls() -> list[str]:
+            return [url for one in self._source.client.member_list() for url in one.client_urls]
+
+        if leads_in_circle(standing, status, self._endpoints):
+            return CIRCLE
+        cluster_id, urls = self._host.cluster_id, list_client_urls(self._host)
+        return ITSELF if leads_back(standing, status, cluster_id, urls, list_its_urls) else ""
 
     @contextmanager
     def _read_ahead(self, header: ResponseHeader, start_revision: int) -> Iterator[Backlog]:

@@ -21,6 +21,7 @@ from raftkv.server.following.course import (
     Standing,
     find_loss,
     is_no_successor,
+    leads_back,
     leads_in_circle,
     may_go_back,
 )
@@ -157,6 +158,29 @@ def test_a_chain_of_standbys_is_no_circle() -> None:
     assert not is_circle("following", "http://p", "http://sibling"), "--follow was changed"
     assert not is_circle("following", "http://first", "http://p"), "it has another primary"
     assert not is_circle("following", "http://p", "http://p", SOURCE), "tunnels with one port"
+
+
+def test_only_a_standby_itself_and_its_own_standbys_lead_back() -> None:
+    own_id = SOURCE + 1
+
+    def is_back(
+        cluster_id: int,
+        url: str,
+        other: str,
+        phase: str = "following",
+        here: int = Phase.FOLLOWING,
+    ) -> bool:
+        standing = Standing(StandbyState(here, 5, "http://p", SOURCE), 100)
+        status = StandbyStatusResponse(at(100, cluster_id), phase, other)
+        return leads_back(standing, status, own_id, ["http://s"], lambda: [url])
+
+    assert is_back(own_id, "http://s", "http://p")
+    assert is_back(own_id + 1, "http://t", "http://x,http://s")
+    assert not is_back(own_id, "http://t", "http://p"), "a sibling with the default peer URL"
+    assert not is_back(own_id + 1, "http://s", "http://p"), "a sibling with the default client URL"
+    assert not is_back(own_id, "http://s", "http://s", "primary"), "it took over"
+    assert not is_back(SOURCE, "http://s", "http://s"), "the one that was copied"
+    assert not is_back(own_id + 1, "http://t", "http://s", here=Phase.COPYING), "no data is here"
 
 
 def spread(revision: int, count: int, size_bytes: int) -> list[Row]:
