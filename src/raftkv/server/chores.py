@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 from etcdwire.errors import RequestError
 from etcdwire.messages import AlarmType
 from raftkv.api.audit.calls import audit_expired
-from raftkv.api.calls import has_confirmed_history
+from raftkv.api.calls import Confirmation, has_confirmed_history
 from raftkv.api.host import Host, list_reached
 from raftkv.api.v3.lease import KeepAliveStream
 from raftkv.api.v3.watch import WatchStream
@@ -126,13 +126,24 @@ class Chores:
             self._host.tell_time()
 
     def _expire_v2(self) -> None:
-        """As leader, say what time it is whenever a v2 TTL has run out."""
+        """As leader, say what time it is whenever a v2 TTL has run out.
+
+        A read shows first that it still led at that time. One that has hung may have been replaced:
+        it would pass its own time on to the next leader, and end keys that began by that one's.
+        """
         host = self._host
         if not self._leads or "v2" in self._busy:
             return
-        due = host.machine.tree.next_expiry_ms
-        if due and due <= host.now_ms:
-            self._propose("v2", encode_expire(host.now_ms), partial(audit_expired, host.audit))
+        due, now_ms, term = host.machine.tree.next_expiry_ms, host.now_ms, host.term
+
+        def expire() -> None:
+            self._busy.discard("v2")
+            if self._leads and host.term == term:
+                self._propose("v2", encode_expire(now_ms), partial(audit_expired, host.audit))
+
+        if due and due <= now_ms:
+            self._busy.add("v2")
+            host.read(Confirmation(expire, lambda _: self._busy.discard("v2")))
 
     def follow_auth(self) -> None:
         """End calls whose permission is gone: before they are told what was written since.

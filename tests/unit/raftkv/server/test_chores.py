@@ -7,7 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.api.calls import Confirmation
+from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_expire
+from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.server.chores import Chores, OwnWaiter
 from raftkv.server.settings import flags
@@ -73,3 +75,32 @@ def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr("time.monotonic_ns", lambda second=second: second * 10**9)
         chores._leave_slow_disk()
     assert chosen == [3]
+
+
+@pytest.mark.parametrize(("leader_id", "term"), [(1, 5), (2, 6), (1, 7)])
+def test_only_the_time_of_one_that_still_led_ends_v2_keys(leader_id: int, term: int) -> None:
+    proposed: list[bytes] = []
+    reads: list[Confirmation] = []
+    auth, tree = SimpleNamespace(revision=0), SimpleNamespace(next_expiry_ms=1000)
+    host: Any = SimpleNamespace(
+        config=check(flags.read([], {})),
+        machine=SimpleNamespace(
+            auth=auth, v2_auth=auth, scrub=(0, 0), standby=StandbyState(), tree=tree
+        ),
+        member_id=1,
+        leader_id=1,
+        term=5,
+        now_ms=2000,
+        audit=None,
+        read=reads.append,
+        propose=lambda command, _: proposed.append(command),
+    )
+    chores = Chores(host)
+    chores._expire_v2()
+    reads.pop().rejected(Rejected((), Rejection.NO_LEADER, is_proposal=False))
+    chores._expire_v2()
+    chores._expire_v2()
+    (read,) = reads
+    host.leader_id, host.term, host.now_ms = leader_id, term, 60_000  # it hung meanwhile
+    read.ready()
+    assert proposed == ([encode_expire(2000)] if term == 5 else [])
