@@ -20,14 +20,15 @@ def find_library() -> Path | None:
 class WrongClock:
     """The time of day of one process, from its next start on. Only that: time that passes does."""
 
-    def __init__(self, member: Process, library: Path) -> None:
+    def __init__(self, member: Process, library: Path, *, sets_all: bool = False) -> None:
+        """``sets_all``: also the clocks that count time, which stand still in a paused machine."""
         self._file = member.log.with_suffix(".clock")
         self.set(0)
         member.environment |= {
             "LD_PRELOAD": str(library),
             "FAKETIME_TIMESTAMP_FILE": str(self._file),
             "FAKETIME_NO_CACHE": "1",
-            "DONT_FAKE_MONOTONIC": "1",
+            "DONT_FAKE_MONOTONIC": "0" if sets_all else "1",
             "FAKETIME_DONT_RESET": "1",
         }
 

@@ -134,7 +134,7 @@ class OneMember:
         self.pending_proposals_count = 0
         self.range_cache = RangeCache()
         self.is_learner = False
-        self.was_out_of_touch = self.doubts_time = False
+        self.was_out_of_touch = False
         self.is_full = self.is_disk_full = self.is_swamped = False
         self.log_syncs_count = 0
         self.now_ms = 1_000_000

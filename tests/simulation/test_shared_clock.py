@@ -4,6 +4,8 @@ Members are the real clocks, and a link that keeps the order. A TTL may end earl
 length, and by ``Story.slack_ms`` for its write and for each change of leader. It counts from the request.
 A member that has just caught up may be behind by as long as that took. One that leads before it has caught
 up may take off a tenth of the time for which it had not heard its leader.
+
+Machines of followers are also paused with all their clocks. Such a member leads only once it has caught up.
 """
 
 from __future__ import annotations
@@ -47,14 +49,16 @@ class Member:
 
     def __init__(self, story: Story, wrong_ms: int) -> None:
         self.story, self.wrong_ms = story, wrong_ms
+        self.paused_ms = 0
+        self.was_paused = False
         self.start(NO_LAG)
 
     def start(self, lag: Lag) -> None:
         story = self.story
         boot_ms = story.chance.randrange(10**7) - story.now_ms
         self.clock = SteadyClock(
-            lambda: (BEGIN_MS + story.now_ms + self.wrong_ms) * 10**6,
-            lambda: (boot_ms + story.now_ms) * 10**6,
+            lambda: (BEGIN_MS + story.now_ms - self.paused_ms + self.wrong_ms) * 10**6,
+            lambda: (boot_ms + story.now_ms - self.paused_ms) * 10**6,
             lag=lag,
         )
         self.told = ToldTime(self.clock, self._read)
@@ -88,7 +92,7 @@ class Member:
         if is_late or story.leader.wakes_ms > story.now_ms:
             self.troubled_ms = story.now_ms
         if story.now_ms - max(self.wakes_ms, self.troubled_ms) > 3 * story.slack_ms:
-            self.in_step_ms = story.now_ms
+            self.in_step_ms, self.was_paused = story.now_ms, False
 
 
 class Story:
@@ -134,14 +138,18 @@ class Story:
 
     def _disturb(self, member: Member) -> None:
         chance = self.chance
-        kind = chance.choice(("hang", "hang", "lead", "set", "restart"))
+        kind = chance.choice(("hang", "hang", "pause", "lead", "set", "restart"))
         if kind == "hang":
             member.wakes_ms = self.now_ms + chance.choice((500, 5000, 40_000))
+        elif kind == "pause" and member is not self.leader and self.is_skewed:
+            member.wakes_ms = self.now_ms + chance.choice((5000, 40_000))
+            member.paused_ms += member.wakes_ms - self.now_ms
+            member.was_paused = True
         elif kind == "lead":
             self._lead(member)
         elif kind == "set" and self.is_skewed:
             member.wrong_ms = chance.choice(WRONG_MS)
-        elif kind == "restart":
+        elif kind == "restart" and not any(one.was_paused for one in self.members):
             for key in self.keys:
                 key.may_lose_ms += max(map(self._find_loss_ms, self.members))
             self.questions.clear()
@@ -152,6 +160,8 @@ class Story:
             self._begin()
 
     def _lead(self, member: Member) -> None:
+        if member.was_paused:
+            return
         for key in self.keys:
             key.may_lose_ms += self._find_loss_ms(member)
         self.leader = member
@@ -159,10 +169,7 @@ class Story:
 
     def _write(self, member: Member) -> None:
         go_on = partial(self._begin_ttl, member, self.leader, self.now_ms)
-        if member is not self.leader and member.told.is_stale:
-            self.questions.append((member, go_on))
-        else:
-            go_on()
+        self.questions.append((member, go_on))
 
     def _begin_ttl(self, member: Member, leader: Member, asked_ms: int) -> None:
         if leader is not self.leader or leader.wakes_ms > self.now_ms:

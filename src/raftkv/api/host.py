@@ -264,10 +264,6 @@ class Host(Protocol):
     def now_ms(self) -> int:
         """Wall clock, milliseconds."""
 
-    @property
-    def doubts_time(self) -> bool:
-        """Whether ``now_ms`` may have parted from the leader's, which a read puts right."""
-
     def progress(self) -> dict[MemberId, FollowerProgress]:
         """Followers as the leader sees them."""
 

@@ -610,11 +610,6 @@ class Driver:
         """The time of day; see ``SteadyClock``."""
         return self._time.clock.now_ms()
 
-    @property
-    def doubts_time(self) -> bool:
-        """See ``api.host.Host``."""
-        return self.leader_id != self.member_id and self._time.is_stale
-
     def tell_time(self) -> None:
         """As leader, tell all members what time it is: a TTL of version 2 may begin on any of them."""
         self._time.clock.approach_time_of_day()

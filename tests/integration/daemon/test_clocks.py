@@ -179,6 +179,35 @@ def test_a_member_that_hung_asks_for_the_time_before_a_ttl_begins(tmp_path: Path
         assert ends.timestamp() - asked_s > 600 - 0.3
 
 
+@pytest.mark.parametrize("has_led", [False, True])
+def test_a_machine_that_was_paused_takes_nothing_off_a_ttl(tmp_path: Path, has_led: bool) -> None:
+    """Its clocks stood still with it, so nothing there shows that time has passed."""
+    assert LIBRARY is not None
+    pause_s = 5
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        first, _, last = cluster.members
+        last.kill()
+        clock = WrongClock(last, LIBRARY, sets_all=True)
+        last.start()
+        cluster.wait_healthy()
+        assert last.process is not None
+        address = last.client_url.removeprefix("http://")
+        for count in (1, 2, 3):  # chance decides whether it reads the request or its peers first
+            cluster.lead(last if has_led else first)
+            with closing(HTTPConnection(address, timeout=20)) as http:
+                http.request("GET", "/v2/keys/?quorum=true")
+                http.getresponse().read()
+                last.process.send_signal(signal.SIGSTOP)
+                http.request("PUT", "/v2/keys/lock?value=v&ttl=600")
+                time.sleep(pause_s)  # it is paused for that long
+                clock.set(-count * pause_s)
+                woken_s = time.time()
+                last.process.send_signal(signal.SIGCONT)
+                node = json.load(http.getresponse())["node"]
+            ends = datetime.fromisoformat(node["expiration"].replace("Z", "+00:00"))
+            assert ends.timestamp() - woken_s > 600 - 3
+
+
 def test_members_that_started_at_wrong_times_agree(tmp_path: Path) -> None:
     assert LIBRARY is not None
     with Cluster("raftkv", tmp_path, size=3) as cluster:

@@ -22,7 +22,6 @@ from raftkv.replica.effects import Rejected, Rejection
 from raftkv.store.v2 import errors as e
 from raftkv.store.v2.errors import V2Error
 from raftkv.store.v2.tree import EventV2
-from raftkv.values import NO_MEMBER
 from raftkv.watch.history_v2 import EventWaiter
 
 PREFIX: Final = "/v2/keys"
@@ -94,10 +93,9 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, has_read: bool
         full = V2Error(e.RAFT_INTERNAL, host.explain_full().message)
         _respond_error(host, reply, full, host.machine.tree.index)
         return
-    if parameters.ttl_s is not None and (
-        host.leader_id == NO_MEMBER or (host.doubts_time and not has_read)
-    ):
-        # It ends by the leader's clock, which a member that has just started or hung may not know.
+    if parameters.ttl_s is not None and not has_read:
+        # It ends by the leader's clock, whose time comes ahead of a read's answer. Nothing here
+        # tells that a machine was paused with its clocks, or that another member leads since.
         go_on = partial(handle, host, request, reply, has_read=True)
         host.read(_ReadWaiter(host, request, reply, go_on))
         return

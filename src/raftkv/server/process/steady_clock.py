@@ -12,6 +12,9 @@ this clock was behind the time of day, it begins as far behind: else each TTL wo
 What the leader tells may have waited: in a socket while this member hung, or behind entries on a slow link.
 A member that went back to that time would take the delay off each TTL. So it goes back only as far as
 a read proves, which comes the same way.
+
+No member knows by itself that its time is still the leader's: a machine may be paused with all its clocks.
+So a TTL begins, and ends, only after a read.
 """
 
 from __future__ import annotations
@@ -27,8 +30,6 @@ APPROACH: Final = 20
 TELL_TIME_MS: Final = 1000
 AHEAD_MS: Final = 100
 """To be no more ahead of what the leader tells is not worth a read."""
-STALE_MS: Final = 3 * TELL_TIME_MS
-"""Clocks that near different times of day part by a tenth of the time since the leader's was told."""
 
 
 class Lag(NamedTuple):
@@ -100,20 +101,9 @@ class ToldTime:
         self._read = read
         self.is_shared = False
         """Whether the clock has been the cluster's: this member has told, or has been told."""
-        self._told_ms: int | None = None
         self._is_reading = False
         self._proof: tuple[int, int] | None = None
         """When the last read was asked for and how long it took, until the next message uses that."""
-
-    @property
-    def is_stale(self) -> bool:
-        """Whether newer times may be on their way: they come ahead of a read's answer.
-
-        To a clock that is behind, the last of those that piled up look new. So the doubt lasts as long
-        as the read that the first ones gave rise to.
-        """
-        is_old = self._told_ms is not None and self.clock.now_ms() - self._told_ms > STALE_MS
-        return is_old or self._is_reading
 
     def tell(self, send: Callable[[int], bool]) -> None:
         """As leader; ``send`` says whether all members go by the leader's time."""
@@ -122,7 +112,7 @@ class ToldTime:
 
     def hear(self, told_ms: int) -> None:
         """The leader's clock showed this some time ago."""
-        clock, self._told_ms = self.clock, told_ms
+        clock = self.clock
         proof, self._proof = self._proof, None
         if not self.is_shared or told_ms >= clock.now_ms():
             self.is_shared = True

@@ -150,18 +150,6 @@ def test_it_goes_back_to_a_leader_that_is_behind_once_a_read_is_answered() -> No
     assert not follower.reads
 
 
-def test_its_time_is_stale_from_a_hang_until_a_read_is_answered() -> None:
-    follower = Follower()
-    stale = [follower.told.is_stale]
-    follower.pass_time(30)
-    stale.append(follower.told.is_stale)
-    for behind_s in (29, 0):
-        follower.hear(behind_s=behind_s)
-        stale.append(follower.told.is_stale)
-    follower.reads.pop().ready()
-    assert [*stale, follower.told.is_stale] == [False, True, True, True, False]
-
-
 @pytest.mark.parametrize(("wrong_s", "began_s"), [(0, NOW_S - 3540), (-3600, NOW_S - 3600)])
 def test_one_that_was_behind_begins_as_far_behind(wrong_s: int, began_s: int) -> None:
     """A minute later; but not before it ended, if the time of day is wrong again."""
