@@ -6,6 +6,7 @@ A member that has just caught up may be behind by as long as that took. One that
 up may take off a tenth of the time for which it had not heard its leader.
 
 Machines of followers are also paused with all their clocks. Such a member leads only once it has caught up.
+A member may start again with a clock that was put back, and lead; the next one leads once all have heard it.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Member:
     def __init__(self, story: Story, wrong_ms: int) -> None:
         self.story, self.wrong_ms = story, wrong_ms
         self.paused_ms = 0
-        self.was_paused = False
+        self.was_paused = self.is_ahead = False
         self.start(NO_LAG)
 
     def start(self, lag: Lag) -> None:
@@ -106,7 +107,9 @@ class Story:
         self.is_skewed = chance.random() < 0.5
         self.questions: list[tuple[Member, Callable[[], None]]] = []
         self.keys: list[Key] = []
-        self.ended_count = 0
+        self.heir: Member | None = None
+        """Who leads as soon as it can."""
+        self.ended_count = self.term = 0
         self.members = [
             Member(self, chance.choice(WRONG_MS)) for _ in range(chance.choice((1, 3, 5)))
         ]
@@ -118,27 +121,33 @@ class Story:
     def _begin(self) -> None:
         """The first time is told at once, ahead of any entry."""
         self.leader = self.chance.choice(self.members)
-        self.leader.told.tell(lambda _: True)
+        self.term += 1
+        self.leader.told.tell(self.term, lambda _: True)
         for member in self.members:
-            member.told.hear(self.leader.clock.now_ms())
+            member.told.hear(self.term, self.leader.clock.now_ms())
 
     def tell_time(self, member: Member) -> None:
         member.clock.approach_time_of_day()
         if member is self.leader:
-            for other in self.members:
-                if other is not member:
-                    other.send(partial(self._hear, other, member, member.clock.now_ms()))
+            member.told.tell(self.term, self._send_time)
 
-    def _hear(self, member: Member, sender: Member, told_ms: int) -> None:
-        if sender is self.leader:
-            member.told.hear(told_ms)
+    def _send_time(self, now_ms: int) -> bool:
+        for other in self.members:
+            if other is not self.leader:
+                other.send(partial(self._hear, other, self.term, now_ms))
+        return True
+
+    def _hear(self, member: Member, term: int, told_ms: int) -> None:
+        if term == self.term:
+            member.told.hear(term, told_ms)
+            member.is_ahead = False
 
     def _find_loss_ms(self, member: Member) -> int:
         return self.slack_ms + (self.now_ms - member.in_step_ms) * 2 // APPROACH
 
     def _disturb(self, member: Member) -> None:
         chance = self.chance
-        kind = chance.choice(("hang", "hang", "pause", "lead", "set", "restart"))
+        kind = chance.choice(("hang", "hang", "pause", "lead", "set", "back", "restart"))
         if kind == "hang":
             member.wakes_ms = self.now_ms + chance.choice((500, 5000, 40_000))
         elif kind == "pause" and member is not self.leader and self.is_skewed:
@@ -149,7 +158,9 @@ class Story:
             self._lead(member)
         elif kind == "set" and self.is_skewed:
             member.wrong_ms = chance.choice(WRONG_MS)
-        elif kind == "restart" and not any(one.was_paused for one in self.members):
+        elif kind == "back" and all(m.in_step_ms >= self.now_ms - STEP_MS for m in self.members):
+            self._lead_from_behind(member)
+        elif kind == "restart" and not any(m.was_paused or m.is_ahead for m in self.members):
             for key in self.keys:
                 key.may_lose_ms += max(map(self._find_loss_ms, self.members))
             self.questions.clear()
@@ -159,12 +170,24 @@ class Story:
                 one.start(one.clock.find_lag())
             self._begin()
 
+    def _lead_from_behind(self, member: Member) -> None:
+        if not self.is_skewed or any(m.was_paused or m.is_ahead for m in self.members):
+            return
+        member.wrong_ms = member.clock.now_ms() - BEGIN_MS - self.now_ms - 3_600_000
+        member.start(NO_LAG)
+        self._lead(member)
+        for one in self.members:
+            one.is_ahead = one is not member
+        self._write(member)
+        self.heir = self.chance.choice(self.members)
+
     def _lead(self, member: Member) -> None:
-        if member.was_paused:
+        if member.was_paused or any(one.is_ahead for one in self.members):
             return
         for key in self.keys:
             key.may_lose_ms += self._find_loss_ms(member)
-        self.leader = member
+        self.leader, self.heir = member, None
+        self.term += 1
         self.tell_time(member)
 
     def _write(self, member: Member) -> None:
@@ -199,7 +222,7 @@ class Story:
                     continue
                 has_woken = member.wakes_ms > self.now_ms - 2 * STEP_MS
                 member.step()
-                if has_woken and chance.random() < 0.1:
+                if member is self.heir or (has_woken and chance.random() < 0.1):
                     self._lead(member)
                 if member is self.leader:
                     self._serve()

@@ -614,13 +614,13 @@ class Driver:
         """As leader, tell all members what time it is: a TTL of version 2 may begin on any of them."""
         self._time.clock.approach_time_of_day()
         if self.leader_id == self.member_id:
-            self._time.tell(self.peers.tell_time)
+            self._time.tell(self.term, self.peers.tell_time)
         if self._time.is_shared:  # a wrong time that is only this member's shall end with it
             self._clock_note.keep(self._time.clock.find_lag())
 
-    def follow_time(self, now_ms: int) -> None:
+    def follow_time(self, term: int, now_ms: int) -> None:
         """The leader has said what time it is."""
-        self._time.hear(now_ms)
+        self._time.hear(term, now_ms)
 
     def peer_trouble(self, member_id: MemberId) -> str:
         """See ``api.host.Host``."""

@@ -208,6 +208,34 @@ def test_a_machine_that_was_paused_takes_nothing_off_a_ttl(tmp_path: Path, has_l
             assert ends.timestamp() - woken_s > 600 - 3
 
 
+def test_a_short_lead_of_a_member_that_started_behind_ends_nothing(tmp_path: Path) -> None:
+    assert LIBRARY is not None
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        first, behind, last = cluster.members
+        last.stop()
+        last.arguments += ["--election-timeout", "5000"]  # the other one is elected
+        last.start()
+        cluster.wait_healthy()
+        cluster.lead(first)
+        wait_for(partial(is_put_v2, behind, "marker", 1), 10, "written")
+        wait_for(lambda: not is_there_v2(behind, "marker"), 10, "no TTL is running")
+        behind.stop()
+        first.kill()
+        WrongClock(behind, LIBRARY).set(-3600)
+        behind.start()
+
+        def is_put() -> bool:
+            with suppress(OSError):  # it does not listen yet
+                return is_put_v2(behind, "lock", 600)
+            return False
+
+        wait_for(is_put, 30, "written")
+        cluster.lead(last)
+        wait_for(partial(is_put_v2, last, "marker", 1), 10, "written")
+        wait_for(lambda: not is_there_v2(last, "marker"), 10, "it ends, with all that is over")
+        assert is_there_v2(last, "lock")
+
+
 def test_members_that_started_at_wrong_times_agree(tmp_path: Path) -> None:
     assert LIBRARY is not None
     with Cluster("raftkv", tmp_path, size=3) as cluster:

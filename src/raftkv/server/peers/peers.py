@@ -75,7 +75,7 @@ class PeersOwner(Protocol):
     def tell_time(self) -> None:
         """See ``Driver``."""
 
-    def follow_time(self, now_ms: int) -> None:
+    def follow_time(self, term: int, now_ms: int) -> None:
         """The leader says what time it is."""
 
 
@@ -297,7 +297,7 @@ class Peers:
                 self._links[sender].be_prompt()
             elif type(message) is LeaderTime:
                 if message.leader_term >= self.term:
-                    self._owner.follow_time(message.now_ms)
+                    self._owner.follow_time(message.leader_term, message.now_ms)
                 continue
             received.append(PeerMessage(sender, message))
         self._owner.feed_messages(received)

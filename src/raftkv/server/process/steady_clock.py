@@ -11,7 +11,8 @@ this clock was behind the time of day, it begins as far behind: else each TTL wo
 
 What the leader tells may have waited: in a socket while this member hung, or behind entries on a slow link.
 A member that went back to that time would take the delay off each TTL. So it goes back only as far as
-a read proves, which comes the same way.
+a read proves, which comes the same way. But no delay makes a new leader tell an earlier time than the
+former one did: its clock is behind, and by that much the others go back at once. One of them may lead next.
 
 No member knows by itself that its time is still the leader's: a machine may be paused with all its clocks.
 So a TTL begins, and ends, only after a read.
@@ -101,18 +102,26 @@ class ToldTime:
         self._read = read
         self.is_shared = False
         """Whether the clock has been the cluster's: this member has told, or has been told."""
+        self._last = (0, 0)
+        """The term and the time that this member last told, or was told."""
         self._is_reading = False
         self._proof: tuple[int, int] | None = None
         """When the last read was asked for and how long it took, until the next message uses that."""
 
-    def tell(self, send: Callable[[int], bool]) -> None:
+    def tell(self, term: int, send: Callable[[int], bool]) -> None:
         """As leader; ``send`` says whether all members go by the leader's time."""
-        if send(self.clock.now_ms()):
-            self.is_shared = True
+        now_ms = self.clock.now_ms()
+        if send(now_ms):
+            self.is_shared, self._last = True, (term, now_ms)
 
-    def hear(self, told_ms: int) -> None:
-        """The leader's clock showed this some time ago."""
-        clock = self.clock
+    def hear(self, term: int, told_ms: int) -> None:
+        """The clock of this term's leader showed this some time ago."""
+        last_term, last_ms = self._last
+        if term < last_term:
+            return
+        clock, self._last = self.clock, (term, told_ms)
+        if term > last_term and told_ms < last_ms:
+            clock.follow(clock.now_ms() - (last_ms - told_ms))
         proof, self._proof = self._proof, None
         if not self.is_shared or told_ms >= clock.now_ms():
             self.is_shared = True

@@ -102,14 +102,14 @@ class Follower(Machine):
         self.told = ToldTime(self.clock, self.reads.append)
         self.hear(behind_s=0)
 
-    def hear(self, *, behind_s: float) -> None:
-        self.told.hear(int((self.wall_s - behind_s) * 1000))
+    def hear(self, *, behind_s: float, term: int = 1) -> None:
+        self.told.hear(term, int((self.wall_s - behind_s) * 1000))
 
 
 @pytest.mark.parametrize("wrong_s", [3600, -3600])
 def test_the_first_time_that_is_told_counts_at_once(wrong_s: int) -> None:
     machine = Machine(wall_s=NOW_S + wrong_s)
-    ToldTime(machine.clock, lambda _: None).hear(NOW_S * 1000)
+    ToldTime(machine.clock, lambda _: None).hear(1, NOW_S * 1000)
     assert machine.now_s == NOW_S
 
 
@@ -158,3 +158,17 @@ def test_one_that_was_behind_begins_as_far_behind(wrong_s: int, began_s: int) ->
     lag = machine.clock.find_lag()
     clock = SteadyClock(lambda: (NOW_S + 60 + wrong_s) * S_NS, lambda: S_NS, lag=lag)
     assert clock.now_ms() == began_s * 1000
+
+
+@pytest.mark.parametrize("has_led", [False, True])
+def test_it_goes_back_at_once_as_far_as_a_new_leader_is_behind_the_last(has_led: bool) -> None:
+    follower = Follower()
+    follower.pass_time(60)
+    if has_led:
+        follower.told.tell(2, lambda _: True)
+    else:
+        follower.hear(behind_s=0, term=2)
+    follower.pass_time(2)
+    follower.hear(behind_s=3600, term=3)
+    follower.hear(behind_s=0, term=2)  # it has waited
+    assert follower.now_s == follower.wall_s - 3598
