@@ -191,11 +191,12 @@ class Story:
         self.tell_time(member)
 
     def _write(self, member: Member) -> None:
-        go_on = partial(self._begin_ttl, member, self.leader, self.now_ms)
+        go_on = partial(self._begin_ttl, member, self.term, self.now_ms)
         self.questions.append((member, go_on))
 
-    def _begin_ttl(self, member: Member, leader: Member, asked_ms: int) -> None:
-        if leader is not self.leader or leader.wakes_ms > self.now_ms:
+    def _begin_ttl(self, member: Member, term: int, asked_ms: int) -> None:
+        leader = self.leader
+        if term != self.term or leader.wakes_ms > self.now_ms:
             return  # not acknowledged
         ttl_ms = self.chance.choice((5000, 10_000, 60_000))
         may_lose_ms = ttl_ms // APPROACH + self._find_loss_ms(leader)

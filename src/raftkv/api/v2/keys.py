@@ -60,8 +60,8 @@ class Parameters:
         self.path = path
 
 
-def handle(host: Host, request: HttpRequest, reply: HttpReply, *, has_read: bool = False) -> None:
-    """Serve one request under ``/v2/keys``; ``has_read``: it has waited for the leader's time."""
+def handle(host: Host, request: HttpRequest, reply: HttpReply, *, read_in: int = -1) -> None:
+    """Serve one request under ``/v2/keys``; ``read_in``: the term in which it asked for the time."""
     if (
         request.method == "GET"
         and not (request.query or request.body)
@@ -93,10 +93,11 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, has_read: bool
         full = V2Error(e.RAFT_INTERNAL, host.explain_full().message)
         _respond_error(host, reply, full, host.machine.tree.index)
         return
-    if parameters.ttl_s is not None and not has_read:
+    if parameters.ttl_s is not None and read_in != host.term:
         # It ends by the leader's clock, whose time comes ahead of a read's answer. Nothing here
         # tells that a machine was paused with its clocks, or that another member leads since.
-        go_on = partial(handle, host, request, reply, has_read=True)
+        # The times of a former leader are ignored, so its answer does not count.
+        go_on = partial(handle, host, request, reply, read_in=host.term)
         host.read(_ReadWaiter(host, request, reply, go_on))
         return
     command = encode_v2(_to_command(host, request.method, parameters))
