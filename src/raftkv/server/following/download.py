@@ -10,12 +10,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import RESERVE_BYTES, free_bytes, says_full
 from raftkv.server.following.proposals import NotAppliedError
 
 PAUSE_S: Final = 60.0
 PAUSE_MAX_S: Final = 600.0
 """A quota may be raised, or the primary may shrink, and the free space says nothing of that."""
+UNREADABLE_S: Final = 10.0
+UNREADABLE_FACTOR: Final = 10
+"""After a snapshot that could not be read it rests so many times as long as that took, if that is more."""
 NO_ROOM: Final = (
     "the disk of {} has no room for a snapshot of the primary: free space there, or compact and "
     "defragment the primary"
@@ -25,8 +29,8 @@ _TURNS: Final[dict[Path, threading.Lock]] = {}
 
 
 class Download:
-    """Fetches snapshots for one thread. One that did not fit is not asked for again at once: each
-    attempt costs the primary as much, and fills the disk of this member's log.
+    """Fetches snapshots for one thread. One that did not fit, or could not be read, is not asked for
+    again at once: each attempt costs the primary as much, and fills the disk of this member's log.
     """
 
     def __init__(
@@ -43,13 +47,18 @@ class Download:
         self._again_at_s = -math.inf
         self._short_bytes = 0
         """What was free for the last attempt that failed."""
+        self._flaw = ""
+        """Why the last one could not be read. It arrived whole, so the next one is likely the same."""
+        self._flawed_until_s = -math.inf
 
-    def demand_room(self) -> None:
-        """Wait no longer once the disk has more room.
+    def demand_due(self) -> None:
+        """Wait after a failure; for room no longer once the disk has more.
 
         Raises:
-            NotAppliedError: there was none a while ago.
+            NotAppliedError: a while ago there was no room, or the snapshot could not be read.
         """
+        if self._clock() < self._flawed_until_s:
+            raise NotAppliedError(self._flaw)
         folder = self._path.parent
         if self._clock() >= self._again_at_s:
             return
@@ -62,15 +71,24 @@ class Download:
         """The file that ``save`` writes; nothing stays of it.
 
         Raises:
-            NotAppliedError: there is no room.
+            NotAppliedError: there is no room; or see ``demand_due``.
         """
-        self.demand_room()
+        self.demand_due()
         with self._turn:
+            began_s = self._clock()
             try:
                 self._save(save)
-                yield self._path
+                try:
+                    yield self._path
+                except DamagedDatabaseError as error:
+                    self._note_flaw(str(error), self._clock() - began_s)
+                    raise
             finally:
                 self._path.unlink(missing_ok=True)
+
+    def _note_flaw(self, flaw: str, took_s: float) -> None:
+        pause_s = min(max(UNREADABLE_S, UNREADABLE_FACTOR * took_s), PAUSE_MAX_S)
+        self._flaw, self._flawed_until_s = flaw, self._clock() + pause_s
 
     def _save(self, save: Callable[[Path], None]) -> None:
         folder = self._path.parent

@@ -43,7 +43,7 @@ from raftkv.server.following.course import (
     may_go_back,
 )
 from raftkv.server.following.download import Download
-from raftkv.server.following.former_data import keep_former_data
+from raftkv.server.following.former_data import demand_readable, keep_former_data
 from raftkv.server.following.proposals import (
     DISK_FULL,
     STOPPED,
@@ -387,7 +387,7 @@ class Follower(threading.Thread):
 
     def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
-        self._download.demand_room()
+        self._download.demand_due()
         self._demand_room()
         _LOG.info("copying %s: %s", self._endpoints, reason)
         self._progress.error = f"copying the primary: {reason}"
@@ -439,6 +439,7 @@ class Follower(threading.Thread):
         with closing(source.client), self._download.fetch(save) as snapshot:
             self._demand_going_on(backlog)
             standing = ask_loop(self._host, self._look)
+            demand_readable(standing, snapshot, lambda _: self._demand_going_on(backlog))
             keep_former_data(self._host, standing, self._folder, snapshot.stat().st_size)
             self._demand_going_on(backlog)
             state = self._begin(source_id)

@@ -1,4 +1,4 @@
-"""What a new copy replaces is first kept as a snapshot.
+"""What a new copy replaces is first kept as a snapshot, and stays if that copy could not be completed.
 
 No question to a primary proves that it has all that is here: one that lost its data, or was restored,
 soon has as many revisions again.
@@ -12,11 +12,14 @@ import os
 import queue
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import ApiError
 from raftkv.api.host import SnapshotSource
+from raftkv.backend.environment import RowWrite
+from raftkv.backend.schema import Table
 from raftkv.disk_answers import RESERVE_BYTES, free_bytes, sync
 from raftkv.log.segment import sync_directory
 from raftkv.replica.state.standby import Phase
@@ -24,6 +27,7 @@ from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
 from raftkv.server.following.course import Standing
 from raftkv.server.following.proposals import LoopHost, NotAppliedError, ask_loop
 from raftkv.snapshot.export import new_file
+from raftkv.snapshot.restore import import_file
 
 PREFIX: Final = "before-copy-"
 FILES_MAX: Final = 2
@@ -35,13 +39,39 @@ _NO_ROOM: Final = "no room for a snapshot of revision %d, which a copy replaces"
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
+class _Nowhere:
+    """Takes rows and keeps none (``restore.RowWriter``)."""
+
+    def append_rows(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
+        """Drop them."""
+
+    def write_rows(self, rows: list[RowWrite]) -> None:
+        """Drop them."""
+
+
+def _has_data(standing: Standing) -> bool:
+    return standing.state.phase != Phase.COPYING and standing.revision > 1
+
+
+def demand_readable(standing: Standing, snapshot: Path, tell: Callable[[int], None]) -> None:
+    """Read all of a snapshot before it replaces any data: half a copy can neither be read nor promoted.
+
+    ``tell`` is called now and then, and may end it by an exception.
+
+    Raises:
+        DamagedDatabaseError: it has a row that no standby can take.
+    """
+    if _has_data(standing):
+        import_file(snapshot, _Nowhere(), tell=tell)
+
+
 def keep_former_data(host: LoopHost, standing: Standing, member: Path, coming_bytes: int) -> None:
     """Write a snapshot of all that is here into the member's directory, if the copy leaves room.
 
     Raises:
         NotAppliedError, OSError: there is room, and it could not be written.
     """
-    if standing.state.phase == Phase.COPYING or standing.revision <= 1:
+    if not _has_data(standing):
         return
     # Both are on the disk twice for a while: as an export and as this file, in the log and in the store.
     needed_bytes = 2 * (ask_loop(host, host.used_bytes) + coming_bytes + RESERVE_BYTES)

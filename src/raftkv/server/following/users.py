@@ -7,10 +7,12 @@ from pathlib import Path
 from etcdwire import messages as m
 from etcdwire.errors import AUTH_FAILED, AUTH_NOT_ENABLED, Code
 from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
+from etcdwire.protobuf import DecodeError
 from kvclient import Client, RequestError
 from kvclient.archive.phases import read_status
 from kvclient.methods.versions import may_have_members_of_3_4
 from raftkv.auth.state import ROOT, AuthState
+from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
 from raftkv.server.following.comparison import READ_BYTES_MAX
 from raftkv.snapshot import etcd_form as form
@@ -66,6 +68,13 @@ def needs_snapshot_for_passwords(client: Client, auth: AuthState) -> bool:
 
 
 def _has_other_rights(client: Client, auth: AuthState) -> bool:
+    try:
+        return _compare_rights(client, auth)
+    except DecodeError:  # a name that is not UTF-8, as none here is
+        return True
+
+
+def _compare_rights(client: Client, auth: AuthState) -> bool:
     users = {name: sorted(client.user_get(name)) for name in client.user_list()}
     if users != {name: sorted(user.roles) for name, user in auth.users.items()}:
         return True
@@ -103,7 +112,14 @@ def _asks_for_users(client: Client) -> bool:
 
 
 def read_users(snapshot: Path) -> list[m.KeyValue]:
-    """The rows of a snapshot that users and roles are made of, as our backend holds them."""
-    with Database(snapshot, database_bytes(snapshot)) as database:
-        state = form.read_auth(database)
+    """The rows of a snapshot that users and roles are made of, as our backend holds them.
+
+    Raises:
+        DamagedDatabaseError: they cannot be read.
+    """
+    try:
+        with Database(snapshot, database_bytes(snapshot)) as database:
+            state = form.read_auth(database)
+    except form.ForeignRowError as error:
+        raise DamagedDatabaseError(str(error)) from None
     return [m.KeyValue(key, value=row) for key, row in state.rows()]

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import RESERVE_BYTES
 from raftkv.server.following.download import Download
 from raftkv.server.following.proposals import STOPPED, NotAppliedError
@@ -76,4 +77,24 @@ def test_one_that_is_not_wanted_any_more_ends_at_its_next_piece(tmp_path: Path) 
             Download(tmp_path / "spool").fetch(save),
         ):
             pass
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(("took_s", "pause_s"), [(0, 10), (7, 70), (900, 600)])
+def test_an_unreadable_one_is_not_fetched_again_at_once(
+    took_s: int, pause_s: int, tmp_path: Path
+) -> None:
+    disk = Disk(0)
+    download = Download(tmp_path / "spool", lambda: disk.now_s)
+
+    def read() -> None:
+        with download.fetch(disk.save):
+            disk.now_s += took_s
+            raise DamagedDatabaseError("an odd row")
+
+    while len(disk.attempts) < 2:
+        with pytest.raises((DamagedDatabaseError, NotAppliedError), match="an odd row"):
+            read()
+        disk.now_s += 1
+    assert disk.attempts == [0, took_s + pause_s]
     assert not list(tmp_path.iterdir())
