@@ -130,6 +130,9 @@ class Chores:
 
         A read shows first that it still led at that time. One that has hung may have been replaced:
         it would pass its own time on to the next leader, and end keys that began by that one's.
+
+        Very many keys end in slices, one right behind the other. All members apply an entry at the same
+        time: if that took seconds they would lose their leader, and nobody could refresh a lock.
         """
         host = self._host
         if not self._leads or "v2" in self._busy:
@@ -139,7 +142,13 @@ class Chores:
         def expire() -> None:
             self._busy.discard("v2")
             if self._leads and host.term == term:
-                self._propose("v2", encode_expire(now_ms), partial(audit_expired, host.audit))
+                end_ms = host.machine.tree.find_slice_end_ms(now_ms)
+                self._propose("v2", encode_expire(end_ms), partial(go_on, end_ms))
+
+        def go_on(end_ms: int, result: object) -> None:
+            audit_expired(host.audit, result)
+            if end_ms < now_ms and isinstance(result, list):  # else it was all, or refused
+                host.call_later(0, self._expire_v2)
 
         if due and due <= now_ms:
             self._busy.add("v2")

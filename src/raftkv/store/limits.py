@@ -36,3 +36,5 @@ USAGE_PAGE_KEYS = 20_000
 USAGE_PAGE_ROWS = 100_000
 EXPIRY_TIMES_MIN = 1000
 """When keys of version 2 expire: of fewer times it does not matter how many count no more."""
+EXPIRED_PER_ENTRY = 1000
+"""Keys of version 2 that end at once, about: some tens of milliseconds of applying."""

@@ -289,6 +289,20 @@ class TreeV2:
             heapq.heappop(self._expiry)
         return 0
 
+    def find_slice_end_ms(self, now_ms: int) -> int:
+        """The time to ``expire`` by next: this one, or an earlier one if very many are over."""
+        times = self._expiry
+        following = [(times[0][0], 0)] if times else []  # by their places in that heap
+        count, end_ms = 0, now_ms
+        while following and following[0][0] <= now_ms:
+            if count == limits.EXPIRED_PER_ENTRY:
+                return end_ms
+            end_ms, place = heapq.heappop(following)
+            count += 1
+            for below in range(2 * place + 1, min(2 * place + 3, len(times))):
+                heapq.heappush(following, (times[below][0], below))
+        return now_ms
+
     # --- persistence ------------------------------------------------------------------------
 
     @classmethod

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from raftkv.api.calls import Confirmation
-from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_expire
+from raftkv.replica.codecs.commands import (
+    CommandKind,
+    decode_expire,
+    encode_compact,
+    encode_expire,
+)
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.server.chores import Chores, OwnWaiter
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
+from raftkv.store.v2.errors import RAFT_INTERNAL, V2Error
+from raftkv.store.v2.tree import TreeV2
 
 
 def test_revisions_of_a_history_that_was_given_up_decide_no_compaction(
@@ -77,12 +84,10 @@ def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch
     assert chosen == [3]
 
 
-@pytest.mark.parametrize(("leader_id", "term"), [(1, 5), (2, 6), (1, 7)])
-def test_only_the_time_of_one_that_still_led_ends_v2_keys(leader_id: int, term: int) -> None:
-    proposed: list[bytes] = []
-    reads: list[Confirmation] = []
-    auth, tree = SimpleNamespace(revision=0), SimpleNamespace(next_expiry_ms=1000)
-    host: Any = SimpleNamespace(
+def make_leader(tree: TreeV2) -> Any:
+    """One whose clock shows two seconds; what it reads, proposes and puts off is kept in lists."""
+    auth = SimpleNamespace(revision=0)
+    host = SimpleNamespace(
         config=check(flags.read([], {})),
         machine=SimpleNamespace(
             auth=auth, v2_auth=auth, scrub=(0, 0), standby=StandbyState(), tree=tree
@@ -92,15 +97,57 @@ def test_only_the_time_of_one_that_still_led_ends_v2_keys(leader_id: int, term: 
         term=5,
         now_ms=2000,
         audit=None,
-        read=reads.append,
-        propose=lambda command, _: proposed.append(command),
+        reads=[],
+        proposed=[],
+        later=[],
     )
+    host.read = host.reads.append
+    host.propose = lambda command, waiter: host.proposed.append((command, waiter))
+    host.call_later = lambda _, callback: host.later.append(callback)
+    return host
+
+
+def make_tree(times_ms: Iterable[int]) -> TreeV2:
+    tree = TreeV2()
+    for expires_ms in times_ms:
+        tree.create("/", "v", expires_ms, 0, is_dir=False, unique=True)
+    return tree
+
+
+@pytest.mark.parametrize(("leader_id", "term"), [(1, 5), (2, 6), (1, 7)])
+def test_only_the_time_of_one_that_still_led_ends_v2_keys(leader_id: int, term: int) -> None:
+    host = make_leader(make_tree([1000]))
     chores = Chores(host)
     chores._expire_v2()
-    reads.pop().rejected(Rejected((), Rejection.NO_LEADER, is_proposal=False))
+    host.reads.pop().rejected(Rejected((), Rejection.NO_LEADER, is_proposal=False))
     chores._expire_v2()
     chores._expire_v2()
-    (read,) = reads
+    (read,) = host.reads
     host.leader_id, host.term, host.now_ms = leader_id, term, 60_000  # it hung meanwhile
     read.ready()
+    proposed = [command for command, _ in host.proposed]
     assert proposed == ([encode_expire(2000)] if term == 5 else [])
+
+
+def test_very_many_v2_keys_end_in_slices_that_wait_for_no_tick() -> None:
+    tree = make_tree([*range(1, 2500)] * 4)
+    host = make_leader(tree)
+    counts = []
+    host.later.append(Chores(host)._expire_v2)
+    while host.later:
+        host.later.pop()()
+        host.reads.pop().ready()
+        command, waiter = host.proposed.pop()
+        events = tree.expire(decode_expire(command))
+        counts.append(len(events))
+        waiter.applied(events)
+    assert counts == [1000] * 8
+    assert tree.next_expiry_ms == 2001
+
+
+def test_a_slice_of_v2_keys_that_was_refused_waits_for_a_tick() -> None:
+    host = make_leader(make_tree(range(1, 2000)))
+    Chores(host)._expire_v2()
+    host.reads.pop().ready()
+    host.proposed.pop()[1].applied(V2Error(RAFT_INTERNAL, "standby"))
+    assert not host.later

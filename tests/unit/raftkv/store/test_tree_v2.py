@@ -266,3 +266,29 @@ def test_former_times_of_expiry_take_no_memory() -> None:
     assert [event.node.key for event in tree.expire(day_ms)] == ["/dies"]
     assert tree.next_expiry_ms == now_ms + day_ms
     assert [event.node.key for event in tree.expire(2 * day_ms)] == ["/kept"]
+
+
+@given(
+    writes=st.lists(st.tuples(st.sampled_from("abcdefghijkl"), st.integers(0, 30)), max_size=60),
+    now_ms=st.integers(1, 30),
+    most=st.integers(1, 5),
+)
+def test_slices_end_the_same_keys_in_the_same_order(
+    writes: list[tuple[str, int]], now_ms: int, most: int
+) -> None:
+    """Only keys that end in one millisecond make a slice larger."""
+    whole, sliced = TreeV2(), TreeV2()
+    for name, expires_ms in writes:
+        for tree in (whole, sliced):
+            tree.set(f"/{name}", "x", expires_ms, 0, is_dir=False)
+    ended = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(limits, "EXPIRED_PER_ENTRY", most)
+        while 0 < sliced.next_expiry_ms <= now_ms:
+            end_ms = sliced.find_slice_end_ms(now_ms)
+            events = sliced.expire(end_ms)
+            times_ms = [event.previous.expires_ms for event in events if event.previous]
+            assert times_ms
+            assert sum(one < end_ms for one in times_ms) <= most
+            ended += [event.node for event in events]
+    assert ended == [event.node for event in whole.expire(now_ms)]
