@@ -5,7 +5,7 @@
 | ``key`` | main u64 ``_`` sub u64, ``t`` behind a deletion | mvccpb.KeyValue |
 | ``meta`` | ``consistent_index`` | Raft index u64 |
 | | ``scheduledCompactRev``, ``finishedCompactRev`` | main u64 ``_`` sub u64 |
-| ``members`` | member id in hex | JSON |
+| ``members`` | member id in hex | JSON; ours has the field ``raftkv`` too |
 | ``members_removed`` | member id in hex | ``removed`` |
 | ``cluster`` | ``clusterVersion`` | text |
 | ``lease`` | lease id i64 | leasepb.Lease |
@@ -78,6 +78,8 @@ _U64: Final = struct.Struct(">Q")
 _TOMBSTONE: Final = b"t"
 _ENDING_S: Final = 1
 """Left to a lease that has expired and lost some of its keys; etcd is to end it, too."""
+_OWN_MEMBER: Final = b',"raftkv":true}'
+"""The end of our rows of ``members``: a field that etcd skips, and omits when it writes the row."""
 _SUB_MASK: Final = (1 << SUB_BITS) - 1
 REVISION_BYTES: Final = _REVISION.size
 
@@ -99,6 +101,17 @@ class LeaseRow(Message):
 
 class ForeignRowError(ValueError):
     """A row that no etcd writes, or that we cannot hold; says which."""
+
+
+def is_of_etcd(database: Database) -> bool:
+    """Whether an etcd has run on it, or may have.
+
+    A commit alone does not tell: ``etcdutl hashkv`` makes one in the file that it reads. But an etcd
+    writes its row of ``members`` at each start. Rows of former releases look like that, too.
+    """
+    if not database.has_commits:
+        return False
+    return {row.endswith(_OWN_MEMBER) for _, row in database.rows(MEMBERS)} != {True}
 
 
 def encode_revision(main: int, sub: int = 0) -> bytes:
@@ -162,7 +175,8 @@ def export_members(membership: Membership) -> tuple[list[tuple[bytes, bytes]], .
             data["name"] = member.name
         if member.client_urls:
             data["clientURLs"] = list(member.client_urls)
-        rows.append((b"%x" % member_id, json.dumps(data, separators=(",", ":")).encode()))
+        row = json.dumps(data, separators=(",", ":")).encode()
+        rows.append((b"%x" % member_id, row.removesuffix(b"}") + _OWN_MEMBER))
     removed = [(b"%x" % member_id, b"removed") for member_id in membership.removed]
     return sorted(rows), sorted(removed)
 
@@ -206,9 +220,10 @@ def read_leases(database: Database) -> Iterator[tuple[bytes, bytes]]:
     version = 1 if stored is None else decode_number(stored, "the format of the leases")
     if version > LEASE_FORMAT_VERSION:
         raise ForeignRowError(f"written by a newer version (format {version} of the leases)")
+    is_stale = is_of_etcd(database)
     for key, value in database.rows(LEASE):
         row = _decode_lease(value)
-        if database.has_commits:
+        if is_stale:
             row.noted_s = 0
         elif version == 1 and row.RemainingTTL > _ENDING_S:
             row.noted_s, row.RemainingTTL = row.RemainingTTL, 0
@@ -265,12 +280,13 @@ def read_roles(database: Database) -> Iterator[tuple[bytes, bytes]]:
     Raises:
         ForeignRowError: a row that is no role.
     """
+    is_ours = not is_of_etcd(database)
     for name, row in database.rows(AUTH_ROLES):
         try:
             role = decode(m.Role, row)
         except DecodeError as error:
             raise ForeignRowError(f"a user or role cannot be read: {error}") from None
-        kept = [one for one in role.keyPermission if one.key or not database.has_commits]
+        kept = [one for one in role.keyPermission if one.key or is_ours]
         yield name, row if kept == role.keyPermission else encode(m.Role(role.name, kept))
 
 

@@ -102,7 +102,7 @@ def _replay(
             yield name, sorted(dict([*database.rows(name), form.name_lease_format()]).items())
         elif name == form.AUTH_ROLES:
             yield name, form.read_roles(database)
-        elif not (database.has_commits and name in (form.OWN_V2, form.OWN_V2_AUTH)):
+        elif not (name in (form.OWN_V2, form.OWN_V2_AUTH) and form.is_of_etcd(database)):
             yield name, database.rows(name)
 
 

@@ -83,7 +83,7 @@ def import_file(
                 environment.append_rows(Table.ROWS, some)
                 tell(found.rows_count)
             _read_meta(database, found)
-            has_v2 = not database.has_commits  # see ``etcd_form``
+            has_v2 = not form.is_of_etcd(database)  # see ``etcd_form``
             if has_v2:
                 _write_sliced(environment, _v2_rows(database))
             _write_sliced(environment, _auth_rows(database))

@@ -42,7 +42,7 @@ from raftkvctl.offline.whole_members import NewMember, demand_free, making_membe
 from raftkvctl.options import UsageError
 from raftkvctl.progress import Progress, with_progress
 
-_OWN: Final = frozenset({etcd_form.OWN, etcd_form.OWN_V2, etcd_form.OWN_V2_AUTH})
+_OWN_V2: Final = (etcd_form.OWN_V2, etcd_form.OWN_V2_AUTH)
 
 
 @frozen
@@ -150,9 +150,23 @@ def restore(
             making_member(target.data_dir, target.log_dir) as new,
         ):
             _write(fill, new, cluster_id, mine[0].member_id, members)
+            if skip_hash_check:
+                _warn_of_omitted_v2(path)
             demand_unchanged()
     except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
+
+
+def _warn_of_omitted_v2(path: Path) -> None:
+    """A former release's snapshot passes for an etcd's once a tool has written to it."""
+    with Database(path, database_bytes(path)) as database:
+        has_v2 = any(any(database.rows(name)) for name in _OWN_V2)
+        if has_v2 and etcd_form.is_of_etcd(database):
+            print(
+                f"Warning: etcd or etcdutl has written to {path}, so raftkvd's data of version 2 in "
+                "it is left out: to restore that, use the file as raftkvd saved it",
+                file=sys.stderr,
+            )
 
 
 def demand_end(path: Path, continuation: Continuation, *, reads_all: bool) -> None:

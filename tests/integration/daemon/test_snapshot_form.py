@@ -339,3 +339,67 @@ def test_a_renewal_at_etcd_gives_the_whole_time(
                 assert abs(read_left_s(client) - left_s) < 100
         finally:
             process.kill()
+
+
+@needs_etcd
+def test_an_etcd_that_has_run_is_told_even_as_the_same_member(tmp_path: Path) -> None:
+    """The restore of 3.4 keeps our row of that member, so only the start replaces it."""
+    path = tmp_path / "raftkv.db"
+    ids = []
+    for engine in ("raftkv", "etcd"):
+        if engine == "etcd":
+            etcdctl(
+                "snapshot",
+                "restore",
+                str(path),
+                "--data-dir",
+                str(tmp_path / engine),
+                *RESTORED_AS,
+            )
+        process = start(engine, tmp_path / engine, ["--initial-cluster", "m0=http://127.0.0.1:1"])
+        path = tmp_path / f"{engine}.db"
+        try:
+            control("--endpoints", process.client_url, "snapshot", "save", str(path))
+        finally:
+            process.kill()
+        with Database(path) as database:
+            assert form.is_of_etcd(database) == (engine == "etcd")
+            ids.append([key for key, _ in database.rows(form.MEMBERS)])
+    assert ids[0] == ids[1]
+
+
+@needs_etcd
+@pytest.mark.parametrize("is_former", [False, True])
+def test_a_tool_that_commits_to_a_snapshot_drops_no_v2_in_silence(
+    ours: tuple[Path, dict[str, str], int], tmp_path: Path, is_former: bool
+) -> None:
+    """As ``etcdutl hashkv`` does; the offline defragmentation of 3.4 stands in for it."""
+    path, back = tmp_path / "there/member/snap/db", tmp_path / "back"
+    path.parent.mkdir(parents=True)
+    with Database(ours[0]) as database, path.open("wb") as file:
+        buckets = {name: list(database.rows(name)) for name in database.bucket_names()}
+        if is_former:
+            buckets[form.MEMBERS] = [(b"c", b'{"id":12,"peerURLs":["http://127.0.0.1:2"]}')]
+        write_database(file, buckets.items())
+    etcdctl("defrag", "--data-dir", str(tmp_path / "there"))
+    with Database(path) as database:
+        assert database.has_commits
+    done = run_control(
+        "snapshot",
+        "restore",
+        str(path),
+        "--data-dir",
+        str(back),
+        "--skip-hash-check",
+        *RESTORED_AS,
+    )
+    assert done.returncode == 0, done.stderr
+    assert ("version 2" in done.stderr) == is_former
+    process = start("raftkv", back, [])
+    try:
+        assert read_all(process.client_url) == ours[1]
+        for page, name in (("keys", b'"/dir"'), ("auth/roles", b'"r"')):
+            command = ["curl", "-sSf", f"{process.client_url}/v2/{page}"]
+            assert (name in subprocess.check_output(command, timeout=10)) != is_former
+    finally:
+        process.kill()

@@ -84,7 +84,12 @@ def test_members_in_etcds_words() -> None:
     }
     rows, removed = export_members(Membership(members, frozenset({MemberId(1)})))
     assert [key for key, _ in rows] == [b"ab", b"c"]
-    assert json.loads(rows[1][1]) == {"id": 12, "peerURLs": ["http://q"], "isLearner": True}
+    assert json.loads(rows[1][1]) == {
+        "id": 12,
+        "peerURLs": ["http://q"],
+        "isLearner": True,
+        "raftkv": True,
+    }
     assert removed == [(b"1", b"removed")]
 
 
