@@ -61,7 +61,8 @@ def command_of(engine: str) -> list[str] | None:
     """How to start ``raftkv``, ``etcd`` (of PATH) or ``newest`` (etcd); None where it is not to be had."""
     if engine == "raftkv":
         # To run any test with them.
-        is_shrunken = bool({"SHRUNKEN_LIMITS", "ROWS_IN_MEMORY", "BACKLOG_BYTES"} & {*os.environ})
+        names = {"SHRUNKEN_LIMITS", "ROWS_IN_MEMORY", "BACKLOG_BYTES", "CHANGES_MAX"}
+        is_shrunken = not names.isdisjoint(os.environ)
         return [sys.executable, "-m", "tests.kit.shrunken_daemon" if is_shrunken else "raftkv"]
     path = shutil.which("etcd", path=NEWEST if engine == "newest" else None)
     return [path] if path else None

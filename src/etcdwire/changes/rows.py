@@ -23,6 +23,17 @@ _HEAD: Final = struct.Struct(">QI")
 """Number and length; the ``KeyValue`` follows."""
 
 
+class TooManyChangesError(ValueError):
+    """A revision has more changes than can be numbered."""
+
+    def __init__(self, revision: int) -> None:
+        super().__init__(
+            f"revision {revision} has more than {CHANGES_MAX} changes: "
+            "nobody can follow the cluster until it has compacted them"
+        )
+        self.revision = revision
+
+
 def revision_of(row: Row) -> int:
     """The revision that a row belongs to."""
     return row[0] >> REVISION_SHIFT
@@ -96,7 +107,7 @@ def rows_of(events: Iterable[Event]) -> Iterator[Row]:
     """The rows of whole revisions, from the events of a watch over all keys, in their order.
 
     Raises:
-        ValueError: a revision has more changes than can be numbered.
+        TooManyChangesError: see there.
     """
     revision = place = 0
     for event in events:
@@ -106,10 +117,7 @@ def rows_of(events: Iterable[Event]) -> Iterator[Row]:
         if kv.mod_revision != revision:
             revision, place = kv.mod_revision, 0
         if place >= CHANGES_MAX:
-            raise ValueError(
-                f"revision {revision} has more than {CHANGES_MAX} changes: "
-                "nobody can follow the cluster until it has compacted them"
-            )
+            raise TooManyChangesError(revision)
         number = revision << REVISION_SHIFT | place << 1 | event.type
         place += 1
         if event.type:

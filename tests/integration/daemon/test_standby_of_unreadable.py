@@ -1,4 +1,4 @@
-"""An etcd 3.4 with a name that is not UTF-8: its snapshots are whole, but no standby can take them."""
+"""An etcd 3.4 with what no standby can take: a name that is not UTF-8, or too many changes at once."""
 
 from __future__ import annotations
 
@@ -17,11 +17,15 @@ from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 
 FLAW = "a user or role cannot be read"
+TOO_MANY = "revision 6 has more than 3 changes"
 Pair = tuple[Cluster, Cluster]
 
 
 @pytest.fixture(params=[engine("etcd")])
-def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Pair]:
+def pair(
+    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Pair]:
+    monkeypatch.setenv("CHANGES_MAX", "3")
     with Cluster(request.param, tmp_path) as primary, primary.client() as source:
         source.put("a", "1")
         with standby_of(primary, tmp_path / "standby") as standby, standby.client() as client:
@@ -66,3 +70,22 @@ def test_it_replaces_no_complete_copy(pair: Pair, is_lost: bool) -> None:
             change_odd_role(primary, b"RoleDelete")
             wait_for(lambda: standby_command(standby, "promote") == 0, 60, "it has a new copy")
         assert client.get("a") == (b"1" if is_lost else b"3")
+
+
+def test_a_revision_with_too_many_changes_is_named_until_it_is_compacted(
+    pair: Pair, capsys: pytest.CaptureFixture[str]
+) -> None:
+    primary, standby = pair
+    with primary.client() as source, standby.client() as client:
+        for key in ("a1", "a2", "a3"):
+            source.put(key, "1")
+        wait_equal(client, source)
+        source.delete_prefix("a")
+        wait_told(client, TOO_MANY)
+        assert standby_command(standby, "promote") == 1
+        assert TOO_MANY in capsys.readouterr().err
+        assert client.get("a") == b"1"
+        source.compact(source.put("b", "1"))
+        wait_for(lambda: standby_command(standby, "promote") == 0, 60, "it has a new copy")
+        assert (client.get("a"), client.get("b")) == (None, b"1")
+    assert standby.members[0].log.read_text().count(TOO_MANY) == 1

@@ -28,6 +28,11 @@ _TURNS: Final[dict[Path, threading.Lock]] = {}
 """One for each file: the thread of a former term may still have it, and deletes it when it ends."""
 
 
+def choose_rest_s(took_s: float) -> float:
+    """How long not to ask the primary again for what arrived whole, and could not be read."""
+    return min(max(UNREADABLE_S, UNREADABLE_FACTOR * took_s), PAUSE_MAX_S)
+
+
 class Download:
     """Fetches snapshots for one thread. One that did not fit, or could not be read, is not asked for
     again at once: each attempt costs the primary as much, and fills the disk of this member's log.
@@ -87,8 +92,7 @@ class Download:
                 self._path.unlink(missing_ok=True)
 
     def _note_flaw(self, flaw: str, took_s: float) -> None:
-        pause_s = min(max(UNREADABLE_S, UNREADABLE_FACTOR * took_s), PAUSE_MAX_S)
-        self._flaw, self._flawed_until_s = flaw, self._clock() + pause_s
+        self._flaw, self._flawed_until_s = flaw, self._clock() + choose_rest_s(took_s)
 
     def _save(self, save: Callable[[Path], None]) -> None:
         folder = self._path.parent

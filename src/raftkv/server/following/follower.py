@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from etcdwire.changes.rows import TooManyChangesError
 from etcdwire.messages import ResponseHeader
 from etcdwire.own_services.standby import StandbyStatusResponse
 from etcdwire.protobuf import decode, encode
@@ -44,6 +45,7 @@ from raftkv.server.following.course import (
 )
 from raftkv.server.following.download import Download
 from raftkv.server.following.former_data import demand_readable, keep_former_data
+from raftkv.server.following.impasse import Impasse
 from raftkv.server.following.proposals import (
     DISK_FULL,
     STOPPED,
@@ -125,6 +127,7 @@ class Follower(threading.Thread):
         self._endpoints = ",".join(settings.endpoints)
         self._folder = spool.parent
         self._download = Download(spool)
+        self._impasse = Impasse()
         self._progress = progress
         self._large = large
         self._ask_room = ask_room
@@ -161,12 +164,15 @@ class Follower(threading.Thread):
         """Follow, and begin again after whatever went wrong."""
         pause_s = PAUSE_S
         while not self._is_over.is_set():
-            before = self._host.machine.kv.revision
+            before, began_s = self._host.machine.kv.revision, time.monotonic()
             try:
                 self._follow()
                 if self._is_broken and self._host.is_disk_full:
                     self._note(DISK_FULL)
             except NewCopyNeeded as error:
+                self._note(str(error))
+            except TooManyChangesError as error:
+                self._impasse.note(error, began_s, time.monotonic())
                 self._note(str(error))
             except (KvClientError, NotAppliedError, DamagedDatabaseError, OSError) as error:
                 is_full = isinstance(error, OSError) and says_full(error)
@@ -239,12 +245,17 @@ class Follower(threading.Thread):
 
         Raises:
             NewCopyNeeded: the primary has another history, or has compacted what comes next.
+            NotAppliedError: what comes next could not be read a while ago.
         """
         source, number = self._source, standing.state.number
         if difference := self._progress.differences.get(number):
             raise NewCopyNeeded(difference)
         course = Course(standing, header, source.has_compacted, self._endpoints)
         self._note_endpoints(standing.state)
+        self._impasse.review(header.revision, source.has_compacted)
+        obstacle = self._impasse.describe(standing.revision)
+        if obstacle and self._impasse.is_resting(time.monotonic()):
+            raise NotAppliedError(obstacle)
         done = partial(self._end_doubt, number)
         comparison = Comparison(self._host, source.pin(header), self._progress, done)
         with self._read_ahead(header, course.start_revision) as backlog:
@@ -327,7 +338,8 @@ class Follower(threading.Thread):
         """Replicate changes until they end."""
         proposals = Proposals(self._host, self._break, self._term)
         note = partial(self._large.note, self._term)
-        self._progress.error, self._progress.end_changes = "", backlog.stop
+        obstacle = self._impasse.describe(course.revision)  # to meet it again takes long
+        self._progress.error, self._progress.end_changes = obstacle, backlog.stop
         self._progress.compared_at_s = time.monotonic() + COMPARE_S
         try:
             for cluster_id, rows in backlog.changes():
@@ -336,6 +348,8 @@ class Follower(threading.Thread):
                 for command in course.take(cluster_id, rows, note):
                     self._claim_room(len(command))
                     proposals.submit(command)
+                if self._progress.error == obstacle != "":
+                    self._progress.error = self._impasse.describe(course.revision)
                 self._progress.compared_at_s = -math.inf
                 self._has_named_disk &= self._host.is_disk_full
         finally:
@@ -391,6 +405,7 @@ class Follower(threading.Thread):
         self._demand_room()
         _LOG.info("copying %s: %s", self._endpoints, reason)
         self._progress.error = f"copying the primary: {reason}"
+        self._impasse = Impasse()  # a snapshot that can be read has no such revision
         with self._read_ahead(header, header.revision) as backlog:
             revision = self._load_copy(header, backlog)
             if revision < header.revision:

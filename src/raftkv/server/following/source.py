@@ -274,6 +274,7 @@ class Source:
 
         Raises:
             NewCopyNeeded: the first revision is gone, or an answer would have gigabytes.
+            TooManyChangesError: an etcd has deleted more than a million keys at once.
         """
         try:
             if read_status(self.client) is not None:

@@ -141,7 +141,7 @@ def test_changes_are_taken_only_while_a_majority_has_room(
     leader: Any = Leader()
     leader.is_disk_full, leader.term = own_disk == "full", 0
     made = make_follower(leader, tmp_path, list(answers))
-    course: Any = SimpleNamespace(take=lambda *_: [bytes(1 << 20)] * 3)
+    course: Any = SimpleNamespace(revision=1, take=lambda *_: [bytes(1 << 20)] * 3)
     backlog: Any = SimpleNamespace(stop=None, changes=lambda: [(1, [])])
     with pytest.raises(NotAppliedError, match=problem) if problem else nullcontext():
         made._take(course, backlog)
