@@ -138,6 +138,8 @@ class Chores:
         if not self._leads or "v2" in self._busy:
             return
         due, now_ms, term = host.machine.tree.next_expiry_ms, host.now_ms, host.term
+        if not due or due > now_ms:
+            return
 
         def expire() -> None:
             self._busy.discard("v2")
@@ -150,9 +152,8 @@ class Chores:
             if end_ms < now_ms and isinstance(result, list):  # else it was all, or refused
                 host.call_later(0, self._expire_v2)
 
-        if due and due <= now_ms:
-            self._busy.add("v2")
-            host.read(Confirmation(expire, lambda _: self._busy.discard("v2")))
+        self._busy.add("v2")
+        host.read(Confirmation(expire, lambda _: self._busy.discard("v2")))
 
     def follow_auth(self) -> None:
         """End calls whose permission is gone: before they are told what was written since.

@@ -86,13 +86,12 @@ class Download:
                 try:
                     yield self._path
                 except DamagedDatabaseError as error:
-                    self._note_flaw(str(error), self._clock() - began_s)
+                    now_s = self._clock()
+                    self._flaw = str(error)
+                    self._flawed_until_s = now_s + choose_rest_s(now_s - began_s)
                     raise
             finally:
                 self._path.unlink(missing_ok=True)
-
-    def _note_flaw(self, flaw: str, took_s: float) -> None:
-        self._flaw, self._flawed_until_s = flaw, self._clock() + choose_rest_s(took_s)
 
     def _save(self, save: Callable[[Path], None]) -> None:
         folder = self._path.parent
