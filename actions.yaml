@@ -109,7 +109,8 @@ restore:
     started once as a temporary member before anything stops. Then all members stop, this one
     starts on the new data, and the others join it again. If the new data does not serve, the former
     data comes back. Revisions continue above those that clients may have seen. Results: `restore.id`,
-    `restore.state`, `restore.revision`, `backup.path`. Large data takes minutes: use --wait=30m.
+    `restore.state`, `restore.revision`, and with a single unit `backup.path`. Large data takes
+    minutes: use --wait=30m.
   params:
     path:
       type: string

@@ -1,4 +1,4 @@
-"""The reference pages say what the yaml files say."""
+"""The reference pages match the code that they are generated from."""
 
 import subprocess
 import sys
@@ -7,7 +7,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def test_reference_pages_are_generated_from_the_yaml_files():
+def test_reference_pages_are_up_to_date():
     done = subprocess.run(
         [sys.executable, str(ROOT / "tools/reference.py"), "--check"],
         check=False,
