@@ -6,46 +6,42 @@ import os
 import re
 import shlex
 import subprocess
+import textwrap
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.kit.waiting import wait_for
+
 ROOT = Path(__file__).resolve().parents[2]
-EXECUTED = {
-    "README.md": 7,
-    "docs/how-to/back-up-and-restore.md": 40,
-    "docs/how-to/change-the-engine.md": 12,
-    "docs/how-to/commands.md": 19,
-    "docs/how-to/keep-a-standby.md": 12,
-    "docs/how-to/move-in-from-etcd.md": 9,
-    "docs/how-to/operate.md": 8,
-    "docs/how-to/relate-a-charm.md": 3,
-    "docs/how-to/run-raftkvd-without-juju.md": 26,
-    "docs/how-to/scale.md": 10,
-    "docs/how-to/storage.md": 7,
-    "docs/how-to/tls-and-client-certificates.md": 20,
-    "docs/how-to/undo-a-restore.md": 7,
-    "docs/tutorial/first-cluster.md": 29,
-}
-"""How many commands of each page `tests/integration/etcd/test_pages.py` works through."""
+EXAMPLE_TIME = "2026-12-18 14:03:20"
 _FAILED_ACTION = re.compile(r"^Action id \d+ failed: ", re.MULTILINE)
-_BLOCK = re.compile(r"```(?:ba)?sh(?:ell)?\n(.*?)```", re.DOTALL)
 
 
-def list_pages() -> tuple[str, ...]:
-    """Return the pages for operators that have commands in them."""
-    pages = [
-        ROOT / "README.md",
-        *sorted((ROOT / "docs/how-to").glob("*.md")),
-        *sorted((ROOT / "docs/tutorial").glob("*.md")),
-    ]
-    return tuple(str(page.relative_to(ROOT)) for page in pages if _BLOCK.search(page.read_text()))
+def list_pages() -> list[str]:
+    """Return the pages for operators that contain commands."""
+    paths = [ROOT / "README.md", *ROOT.glob("docs/how-to/*.md"), *ROOT.glob("docs/tutorial/*.md")]
+    pages = sorted(str(path.relative_to(ROOT)) for path in paths)
+    return [page for page in pages if read_commands(page)]
+
+
+def read_blocks(page: str, language: str) -> list[str]:
+    """Return a page's fenced blocks in one language."""
+    found = re.findall(rf"```{language}\n(.*?) *```", (ROOT / page).read_text(), re.DOTALL)
+    return [textwrap.dedent(block) for block in found]
 
 
 def read_commands(page: str) -> list[str]:
-    """Return a page's commands; a line that ends in a backslash goes on in the next."""
-    text = (ROOT / page).read_text()
-    lines = "\n".join(_BLOCK.findall(text)).replace("\\\n", " ").splitlines()
+    """Return a page's commands. A line that ends in a backslash continues on the next."""
+    lines = "\n".join(read_blocks(page, "shell")).replace("\\\n", " ").splitlines()
     return [line.strip() for line in lines if line.strip()]
+
+
+def wait_next_second() -> str:
+    """Wait until the next second begins, and return it in the form of `EXAMPLE_TIME`."""
+    second = int(time.time()) + 1
+    wait_for(lambda: time.time() >= second, 5, "the next second begins")
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(second))
 
 
 class Shell:
@@ -53,7 +49,7 @@ class Shell:
 
     def __init__(self, folder: Path, environment: Mapping[str, str], network: str = "") -> None:
         """Start in a folder; in a network namespace, if one is named."""
-        self._folder, self._state = folder, folder / f".shell-{network or 'host'}"
+        self.directory, self._state = folder, folder / f".shell-{network or 'host'}"
         self._prefix = ["ip", "netns", "exec", network] if network else []
         self._state.write_text(f"cd {shlex.quote(str(folder))}\n")
         self._environment = {**os.environ, **environment}
@@ -72,7 +68,7 @@ class Shell:
             stderr=subprocess.STDOUT,
             text=True,
             env=self._environment,
-            cwd=self._folder,
+            cwd=self.directory,
             timeout=timeout_s,
         )
 
@@ -112,21 +108,34 @@ class Page:
         pattern = "|".join(map(re.escape, sorted(self._fills, key=len, reverse=True)))
         return re.sub(pattern, lambda found: self._fills[found[0]], command)
 
-    def run(self, word: str, *, fails: bool = False, instead: tuple[str, str] = ("", "")) -> str:
-        """Run the next command, which contains a word; return its output.
+    def run(
+        self,
+        word: str,
+        *,
+        shows: str = "",
+        fails: bool = False,
+        instead: tuple[str, str] = ("", ""),
+    ) -> str:
+        """Run all commands up to the next one that contains a word, and return that one's output.
 
-        `instead` replaces a part that never ends, such as `--watch 2s`.
+        The other arguments apply to that command. Both its output and the page must contain
+        `shows`. `instead` replaces a part of it.
         """
+        while self._commands and word not in self._commands[0]:
+            self._execute(self.prepare(""), fails=False)
         command = self.prepare(word)
-        if instead[0]:
-            assert instead[0] in command, command
-            command = command.replace(*instead)
+        assert instead[0] in command, command
+        output = self._execute(command.replace(*instead), fails=fails)
+        assert shows in output, f"{self._page}: {command} did not print {shows!r}"
+        assert shows in (ROOT / self._page).read_text(), f"{self._page} does not show {shows!r}"
+        return output
+
+    def _execute(self, command: str, *, fails: bool) -> str:
         done = self._shell.run(command)
         print(f"$ {command}\n{done.stdout}", flush=True)
-        # Of an action that says itself that it has failed Juju's client says so too, and exits with 0.
+        # Juju's client exits with 0 after an action that reports its own failure.
         has_failed = done.returncode != 0 or _FAILED_ACTION.search(done.stdout) is not None
-        is_as_expected = has_failed is fails
-        assert is_as_expected, f"{self._page}: {command}: {done.returncode}: {done.stdout}"
+        assert has_failed is fails, f"{self._page}: {command}: {done.returncode}: {done.stdout}"
         return done.stdout
 
     def end(self) -> None:

@@ -6,11 +6,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.kit.pages import EXECUTED, list_pages, read_commands
+from tests.kit.pages import list_pages, read_commands
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-RUN = re.compile(r"juju (?:run|run-action) (?:new-)?etcd/\S+ ([a-z-]+)((?: +[a-z-]+=\S+)*)")
+NOT_RUN = {"docs/how-to/cross-model-relations.md"}
+"""localjuju has no offers."""
+RUN = re.compile(r"juju run (?:-m \S+ )?[a-z-]+/\S+ ([a-z-]+)((?: +[a-z][a-z-]*=\S+)*)")
 CONFIG = re.compile(r"juju (?:config etcd|deploy etcd --config)((?: +[a-z_-]+=\S+)+)")
 
 
@@ -42,21 +44,17 @@ def test_every_action_is_named_in_some_document_beside_the_reference():
     assert not missing
 
 
-def test_every_page_with_commands_is_executed():
-    """Those tests are long, so a new command would fail them only much later."""
-    found = {page: len(read_commands(page)) for page in list_pages()}
-    assert found == EXECUTED, "bring the page's test in test_pages.py up to date, then its number"
-
-
-def test_every_executed_page_is_worked_through_to_its_end():
-    """Each command of a page is taken by one call, in the page's order, by a word that it has."""
-    story = (ROOT / "tests/integration/etcd/test_pages.py").read_text()
-    for page in EXECUTED:
-        assert f'Page("{page}"' in story, page
-        body = story.partition(f'Page("{page}"')[2].partition("\ndef test_")[0]
-        words = re.findall(r'page\.(?:run|skip|prepare)\(\s*(?:f?)"([^"]+)"', body)
-        missing = [word for word in words if not any(word in c for c in read_commands(page))]
-        assert not [word for word in missing if "{" not in word], (page, missing)
+@pytest.mark.parametrize("page", sorted(set(list_pages()) - NOT_RUN))
+def test_a_test_runs_the_commands_of_a_page(page):
+    """Those tests are long, so this one tells early that a page and its test have drifted apart."""
+    paths = (ROOT / "tests/integration").rglob("test_*page*.py")
+    tests = "".join(path.read_text() for path in paths)
+    found = re.search(rf'(\w+) = Page\("{page}"', tests)
+    assert found, "add a test to tests/integration/etcd/test_pages.py"
+    body = re.split(rf"\ndef |{found[1]} = Page\(", tests[found.end() :])[0]
+    words = re.findall(rf'\b{found[1]}\.(?:run|skip|prepare)\(\s*"([^"]+)"', body)
+    commands = "\n".join(read_commands(page))
+    assert [word for word in words if word not in commands] == []
 
 
 def test_every_promise_names_a_test_that_exists():

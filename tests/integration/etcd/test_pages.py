@@ -1,18 +1,13 @@
-"""The commands of README, tutorial and how-to pages, taken from the pages, run in their order.
+"""Runs the Juju commands of the manual, taken from its pages.
 
-Each test is one page. Those for Juju share a model of three units, which each of them leaves
-healthy; what a page would wait for with its own eyes is waited for here.
+The tests share one cluster of three units, and each leaves it healthy. Where a page tells the
+reader to wait, the test waits for the same condition.
 """
 
-import hashlib
-import os
 import re
-import select
-import subprocess
-import sys
 import time
+import zipfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import jubilant
@@ -29,828 +24,508 @@ from tests.integration.etcd.stories import (
     wait_healthy,
 )
 from tests.integration.etcd.test_engine_etcd import find_program
-from tests.kit.authority import Authority
-from tests.kit.bucket_server import BucketServer, find_own_address, serve_bucket
-from tests.kit.pages import Page, Shell
+from tests.integration.etcd.test_refresh import DIGEST, read_digest, read_digests
+from tests.kit.bucket_server import find_own_address, serve_bucket
+from tests.kit.pages import EXAMPLE_TIME, Page, Shell, wait_next_second
 from tests.kit.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
-EVENT = "b'feature/dark-mode' b'off'\n"
-SNAPSHOT = re.compile(r"etcd-snapshot-[0-9.-]+\.tar\.gz")
+ENDPOINTS = "https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379"
+HEALTHY = "cluster is healthy with 3 members"
+ROOT_SHELL = "set -a; . /etc/etcd/environment; set +a"
+SNAPSHOT = re.compile(r"/\S+/etcd-snapshot-[0-9.-]+\.tar\.gz")
+
+
+def open_shell(directory: Path, model: str = "") -> Shell:
+    (directory / "dist").symlink_to(ROOT / "dist")
+    return Shell(directory, {"JUJU_MODEL": model} if model else {})
 
 
 @pytest.fixture(scope="module")
-def juju() -> Iterator[jubilant.Juju]:
+def juju(tmp_path_factory) -> Iterator[jubilant.Juju]:
     with open_model() as model:
         model.model_config({"localjuju-lease-seconds": 5})
-        model.deploy(ETCD, "etcd", num_units=3)
-        wait_healthy(model, 3)
+        shell = open_shell(tmp_path_factory.mktemp("production"), model.model)
+        page = Page("docs/how-to/production.md", shell)
+        page.replace("ebs-ssd,20G", "rootfs,1G")
+        page.skip("./run pack", "the charm is packed")
+        page.run("juju deploy")
+        wait_idle(model)
+        page.run("juju status", shows="3 members, tolerates 1 failure")
+        page.end()
         yield model
 
 
 @pytest.fixture
-def folder(tmp_path):
-    for name in ("dist", ".venv"):
-        (tmp_path / name).symlink_to(ROOT / name)
-    return tmp_path
+def shell(juju, tmp_path):
+    return open_shell(tmp_path, juju.model)
 
 
 @pytest.fixture
-def shell(juju, folder):
-    return Shell(folder, {"JUJU_MODEL": juju.model})
+def keys(juju, tmp_path):
+    """A client. Its credentials are in the shell's directory."""
+    return Keys(juju, tmp_path)
 
 
-def wait_rolled(juju, members: int = 3, app: str = "etcd") -> None:
-    """Wait until nobody has anything left to do."""
+def wait_idle(juju, members: int = 3, app: str = "etcd") -> None:
     juju.wait(
-        lambda status: is_healthy(status, members, app) and jubilant.all_agents_idle(status, app),
-        successes=3,
+        lambda status: is_healthy(status, members, app) and jubilant.all_agents_idle(status, app)
     )
 
 
-def wait_restored(juju, members: int, app: str = "etcd") -> None:
-    juju.wait(
-        lambda status: (
-            is_healthy(status, members, app)
-            and not any(
-                "restor" in unit.workload_status.message
-                for unit in status.apps[app].units.values()
-            )
-        ),
-        successes=2,
-    )
+def says(text: str, app: str = "etcd") -> Callable[[jubilant.Status], bool]:
+    return lambda status: text in status.apps[app].app_status.message
 
 
-def renumber(juju, page: Page) -> None:
-    """Read the page's unit numbers as those that there are now; `etcd/leader` stays."""
-    for number, unit in enumerate(sorted(juju.status().apps["etcd"].units, key=number_of)):
+def list_units(juju, app: str = "etcd") -> list[str]:
+    return sorted(juju.status().apps[app].units, key=lambda unit: int(unit.partition("/")[2]))
+
+
+def renumber(juju, page: Page) -> list[str]:
+    """Read the page's etcd/0, etcd/1 and etcd/2 as the units that exist now."""
+    units = list_units(juju)
+    for number, unit in enumerate(units):
         page.replace(f"etcd/{number}", unit)
+    return units
 
 
-def number_of(unit: str) -> int:
-    return int(unit.rpartition("/")[2])
+def run_on_unit(juju, unit: str, *commands: str) -> str:
+    done = juju.exec(" && ".join(("exec 2>&1", ROOT_SHELL, *commands)), unit=unit, wait=300)
+    print(done.stdout)
+    return done.stdout
 
 
-def address_of(juju, unit: str) -> str:
-    return juju.status().apps["etcd"].units[unit].public_address
+def inject(juju, fault: str, *units: str) -> None:
+    juju.cli("fault", fault, *units)
 
 
-def test_readme(folder):
-    page = Page("README.md", Shell(folder, {}))
-    page.skip("./run demo", "it is a test of its own")
-    page.skip("./run test", "it is what runs this")
-    page.skip("pip install .", "a checkout's .venv has it")
-    with open_network() as network, open_daemon(network, folder, page.prepare("raftkvd")):
-        page.use(Shell(folder, {}, network))
-        wait_for(lambda: is_answering(network, "http://127.0.0.1:2379/health"), 30, "raftkvd")
-        assert page.run("put feature/dark-mode") == "OK\n"
-        program = (ROOT / "README.md").read_text().partition("```python\n")[2].partition("```")[0]
-        command = ["ip", "netns", "exec", network, sys.executable, "-c", program]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-            assert process.stdout is not None
-            assert process.stdout.readline() == "b'on'\n"
-            output = process.stdout
-
-            def is_seen() -> bool:
-                """Whether the program has printed a change; its watch may begin after the first."""
-                Shell(folder, {}, network).run(".venv/bin/raftkvctl put feature/dark-mode off")
-                is_printed = bool(select.select([output], [], [], 1)[0])
-                return is_printed and output.readline() == EVENT
-
-            wait_for(is_seen, 30, "the program prints what changes")
-            process.terminate()
-        page.skip("./run pack", "it is packed")
-        page.skip("juju deploy", "other pages do")
-        page.end()
+def remove(juju, *apps: str) -> None:
+    juju.remove_application(*apps, destroy_storage=True, force=True)
+    juju.wait(lambda status: not set(apps) & set(status.apps), successes=1)
 
 
-def test_commands(juju, shell, folder):
-    page = Page("docs/how-to/commands.md", shell)
-    page.run("export PATH")
-    page.run("health")
-    page.run("generate-client-certificates")
-    page.run("juju scp")
-    page.run("tar xzf")
-    page.run("juju expose")
-    page.replace("{ip of a unit}", address_of(juju, "etcd/0"))
-    page.run("ETCDCTL_ENDPOINTS")
-    page.run("ETCDCTL_KEY")
-    assert page.run("member list").count("started") == 3
-    words = page.run("snapshot")
-    page.replace("etcd-snapshot-2026-01-02-03.04.05.tar.gz", SNAPSHOT.search(words)[0])
-    page.run("juju scp")
-    assert page.run("sha256sum").split()[0] in words
-    page.run("juju deploy etcd new-etcd")
+def test_restore(juju, shell, keys):
+    keys.put("greeting", "hello")
+    path = juju.run("etcd/leader", "snapshot").results["snapshot"]["path"]
+    keys.put("greeting", "mistake")
+    page = Page("docs/how-to/restore.md", shell)
+    page.replace("<snapshot.path>", path)
+    assert path in page.run("list-snapshots")
+    page.run("restore path=", shows="state: started")
+    wait_idle(juju)
+    page.run("health", shows=HEALTHY)
+    assert keys.get("greeting") == "hello"
+
+    shell.run(f"juju scp etcd/leader:{path} .")
+    page.replace("<snapshot file>", Path(path).name)
+    page.run("juju deploy")
     wait_healthy(juju, 1, "new-etcd")
-    page.run("new-etcd/0 restore")
-    wait_restored(juju, 1, "new-etcd")
-    page.run("add-unit -n 2 new-etcd")
+    page.run("add-unit")
     wait_healthy(juju, 3, "new-etcd")
-    juju.remove_application("new-etcd", destroy_storage=True, force=True)
-    page.run("juju attach-resource etcd raftkv")
-    wait_rolled(juju)
-    assert "raftkv" in page.run("juju resources")
-    for name in ("etcd", "etcdctl"):
-        (folder / name).symlink_to(find_program(name))
-    for resources in ("--resource etcd", ""):
-        with open_model() as other:
-            page_of_other = f"JUJU_MODEL={other.model} juju deploy etcd"
-            page.run(
-                f"engine=etcd {resources}".strip(), instead=("juju deploy etcd", page_of_other)
-            )
-            wait_healthy(other, 1)
+    assert Keys(juju, shell.directory, "new-etcd").get("greeting") == "hello"
     page.end()
+    remove(juju, "new-etcd")
+
+
+def undo_a_restore(juju, shell: Shell, app: str, engine: str) -> None:
+    keys, leader = Keys(juju, shell.directory, app), leader_of(juju.status(), app)
+    path = juju.run(leader, "snapshot").results["snapshot"]["path"]
+    keys.put("last", "write")
+    run_on_unit(juju, leader, "rm -f /home/ubuntu/etcd-data-before-restore-*")
+    juju.run(leader, "restore", {"path": path, "allow-revision-rollback": True}, wait=300)
+    wait_idle(juju, 3, app)
+    assert keys.get("last") is None
+    page = Page("docs/how-to/undo-a-restore.md", shell)
+    page.replace("<time>", "*")
+    page.replace("etcd/leader", leader)
+    if engine == "etcd":
+        page.replace("raftkv/current/bin/raftkvd", "etcd-engine/current/bin/etcd")
+        page.replace("raftkvctl", "etcdctl")
+        page.replace("restore path", "restore allow-revision-rollback=true path")
+    words = ("mkdir", "tar xf", "systemd-run", "snapshot save", "systemctl stop")
+    juju.exec(" && ".join(map(page.prepare, words)), unit=leader)
+    page.run("restore path=")
+    page.end()
+    wait_idle(juju, 3, app)
+    assert keys.get("last") == "write"
+
+
+def test_undo_a_restore(juju, shell):
+    undo_a_restore(juju, shell, "etcd", "raftkv")
+
+
+def test_replace_a_dead_machine(juju, shell, keys):
+    page = Page("docs/how-to/replace-a-dead-machine.md", shell)
+    inject(juju, "crash", renumber(juju, page)[2])
+    juju.wait(says("degraded"), successes=1)
+    page.run("juju status", shows="cluster is degraded: 2 of 3 members healthy, no answer from")
+    page.run("remove-unit")
+    keys.put("written", "meanwhile")
+    wait_healthy(juju, 2)
+    page.run("add-unit")
+    wait_healthy(juju, 3)
+    page.run("health", shows=HEALTHY)
+    page.end()
+    assert keys.get("written") == "meanwhile"
+
+
+def test_recover_from_lost_quorum(juju, shell, keys):
+    keys.put("written", "before the loss")
+    page = Page("docs/how-to/recover-from-lost-quorum.md", shell)
+    survivor, *lost = renumber(juju, page)
+    inject(juju, "crash", *lost)
+    juju.wait(says("no quorum"), successes=1)
+    page.run("juju status", shows="1 of 3 members answer, no quorum")
+    page.run("remove-unit")
+    juju.wait(lambda status: status.apps["etcd"].units[survivor].leader, successes=1)
+    refusal = page.run("rebuild-cluster", fails=True, shows="confirm that with confirm=")
+    page.replace("<cluster id>", re.findall(r"confirm=(\S+)", refusal)[0])
+    page.run("confirm=")
+    wait_healthy(juju, 1)
+    page.run("add-unit")
+    wait_healthy(juju, 3)
+    page.run("health", shows=HEALTHY)
+    page.end()
+    assert keys.get("written") == "before the loss"
+
+
+def test_upgrade_and_roll_back(juju, shell, keys, tmp_path):
+    """The next release is this charm with another engine digest, which makes members restart."""
+    release = tmp_path / "next.charm"
+    with zipfile.ZipFile(ETCD) as source, zipfile.ZipFile(release, "w") as target:
+        for entry in source.infolist():
+            target.writestr(entry, b"next\n" if entry.filename == DIGEST else source.read(entry))
+
+    def wait_running(charm: Path) -> None:
+        juju.wait(lambda _: read_digests(juju) == {read_digest(charm)}, successes=1)
+        wait_idle(juju)
+
+    keys.put("written", "before the upgrade")
+    page = Page("docs/how-to/upgrade.md", shell)
+    page.run("snapshot")
+    page.skip("./run pack", "the test has made the next release")
+    page.run("juju refresh", instead=("./dist/etcd.charm", "./next.charm"))
+    print(juju.wait(says("still to restart"), delay=0.2, successes=1).apps["etcd"].app_status)
+    wait_running(release)
+    page.run("health", shows=HEALTHY)
+    page.run("etcd-previous.charm")
+    wait_running(ETCD)
+    page.run("health", shows=HEALTHY)
+    page.run("attach-resource")
+    wait_idle(juju)
+    page.end()
+    assert keys.get("written") == "before the upgrade"
+
+
+def test_back_up(juju, shell):
+    page = Page("docs/how-to/back-up.md", shell)
+    result = page.run("snapshot", shows="cmd: juju scp etcd/")
+    page.replace("<snapshot.path>", SNAPSHOT.findall(result)[0])
+    assert page.run("sha256sum").split()[0] in result
+    page.run("verify-snapshot", shows="a member serves from")
+    page.run("snapshot-schedule=daily")
+    page.end()
+    wait_idle(juju)
+
+
+def test_back_up_to_s3_and_recover_to_a_point_in_time(juju, shell, keys, tmp_path):
+    address = juju.status().apps["etcd"].units[list_units(juju)[0]].public_address
+    with serve_bucket(find_own_address(address), tmp_path) as store:
+        (tmp_path / "access.key").write_text(store.access_key)
+        (tmp_path / "secret.key").write_text(store.secret_key)
+        backup = Page("docs/how-to/back-up-to-s3.md", shell)
+        backup.replace("https://s3.example.org", store.url)
+        backup.replace("secret:<store-keys>", backup.run("add-secret store-keys").strip())
+        backup.replace("secret:<etcd-snapshots>", backup.run("add-secret etcd-snapshots").strip())
+        backup.run("juju integrate")
+        juju.wait(lambda status: jubilant.all_active(status) and jubilant.all_agents_idle(status))
+        backup.run("list-snapshots", shows=".tar.gz.enc")
+
+        page = Page("docs/how-to/point-in-time-recovery.md", shell)
+        good = keys.put("greeting", "hello")
+        wait_for(lambda: reaches(juju, "etcd/leader", good), 60, "the write is archived")
+        page.replace(EXAMPLE_TIME, wait_next_second())
+        mistake = keys.put("greeting", "mistake")
+        wait_for(lambda: reaches(juju, "etcd/leader", mistake), 60, "the mistake is archived")
+        page.run("list-snapshots", shows="restorable")
+        page.run("verify-snapshot", shows="output: a member serves from")
+        page.run("restore time=")
+        wait_idle(juju)
+        page.run("snapshot")
+        page.end()
+        assert keys.get("greeting") == "hello"
+
+        backup.run("remove-relation")
+        backup.end()
+        remove(juju, "s3-integrator")
+    juju.config("etcd", reset="snapshot-key")
+    wait_idle(juju)
+
+
+def test_access_and_revert_keys(juju, shell):
+    page = Page("docs/how-to/access.md", shell)
+    page.replace(ENDPOINTS, ",".join(list_endpoints(juju.status())))
+    assert page.run("member list").count("started") == 3
+    assert page.prepare("set -a") == ROOT_SHELL
+    commands = map(page.prepare, ("endpoint health", "role add", "grant-permission"))
+    assert run_on_unit(juju, "etcd/leader", *commands).count("is healthy") == 3
+    assert "alice" in page.run("list-certificates")
+    page.run("revoke-client-certificate")
+    page.end()
+
+    shell.run("raftkvctl put app/colour blue && raftkvctl del app/colour")
+    page = Page("docs/how-to/revert-keys.md", shell)
+    history = page.run("history", shows='PUT "app/colour" "blue" time=')
+    page.replace("--to-revision 5", f"--to-revision {history.split()[0]}")
+    page.run("--dry-run", shows="create 1, change 0, delete 0")
+    assert page.run("raftkvctl get").split() == ["app/colour", "blue"]
+    page.end()
+
+
+def test_dashboard(shell, keys):
+    page = Page("docs/how-to/dashboard.md", shell)
+    page.replace("https://10.0.0.1:2379", keys.endpoints[0])
+    page.run("pkcs12", instead=("-export", "-export -passout pass:"))
+    assert "<html" in page.run("curl")
+    page.end()
+
+
+def test_monitor(juju, shell):
+    page = Page("docs/how-to/monitor.md", shell)
+    renumber(juju, page)
+    for word in ("juju deploy", "juju integrate"):
+        page.skip(word, "the collector comes from Charmhub")
+    page.run("/metrics", shows="etcd_server_has_leader 1")
+    page.end()
+
+
+def test_troubleshoot(juju, shell):
+    page = Page("docs/how-to/troubleshoot.md", shell)
+    renumber(juju, page)
+    assert "raftkvd" in page.run("journalctl")
+    assert "juju scp" in page.run("debug")
+    page.end()
+
+
+def test_slow_cluster(juju, shell):
+    page = Page("docs/how-to/slow-cluster.md", shell)
+    assert "output" in page.run("diagnose")
+    assert "METHOD" in run_on_unit(juju, "etcd/leader", page.prepare("raftkvctl top"))
+    page.end()
+
+
+def test_free_space(juju, shell, keys):
+    keys.put("app/size", "small")
+    page = Page("docs/how-to/free-space.md", shell)
+    page.run("alarm-list")
+    assert "OLD REVISIONS" in run_on_unit(juju, "etcd/leader", page.prepare("raftkvctl usage"))
+    page.run("quota=8G")
+    wait_idle(juju)
+    page.run("alarm-disarm")
+    page.end()
+
+
+def test_audit(juju, shell, keys):
+    page = Page("docs/how-to/audit.md", shell)
+    page.run("audit-log=changes")
+    wait_idle(juju)
+    keys.put("app/config", "new")
+    search = page.prepare("raftkvctl audit")
+    wait_for(lambda: "operator" in run_on_unit(juju, "etcd/leader", search), 30, "it is logged")
+    page.run("audit-log=off")
+    page.end()
+    wait_idle(juju)
+
+
+def test_maintain(juju, shell):
+    page = Page("docs/how-to/maintain.md", shell)
+    renumber(juju, page)
+    page.run("resume")
+    wait_idle(juju)
+    page.run("health", shows="cluster is healthy")
+    for word in ("log-level=debug", "--reset"):
+        page.run(word)
+        wait_idle(juju)
+    page.end()
+
+
+def test_networks(juju, shell):
+    page = Page("docs/how-to/networks.md", shell)
+    page.run("port=3379")
+    wait_idle(juju)
+    assert ":3380" in juju.run("etcd/leader", "members").results["output"]
+    juju.config("etcd", reset=["port", "management_port"])
+    page.run("network-profile=measured")
+    wait_idle(juju)
+    page.run("tls=false")
+    juju.wait(
+        lambda status: all(
+            "plain http" in unit.workload_status.message
+            for unit in status.apps["etcd"].units.values()
+        )
+    )
+    page.run("tls=true")
+    page.end()
+    wait_idle(juju)
+
+
+def test_rotate_certificates(juju, shell):
+    page = Page("docs/how-to/rotate-certificates.md", shell)
+    unit = renumber(juju, page)[0]
+    issuer = "openssl x509 -noout -issuer -in /etc/etcd/tls/server.crt"
+    page.run("juju integrate")
+    juju.wait(lambda _: "easyrsa" in juju.exec(issuer, unit=unit).stdout, successes=1)
+    page.run("remove-relation")
+    wait_idle(juju)
+    page.run("rotate-ca")
+    juju.wait(lambda s: '"rotation":' not in juju.cli("show-unit", leader_of(s), "--format=json"))
+    page.run("drop-old=true")
+    page.run("list-certificates", shows="expires-in-days")
+    page.end()
+    remove(juju, "easyrsa")
+    wait_idle(juju)
 
 
 def test_relate_a_charm(juju, shell):
     juju.deploy(TENANT, "app")
     page = Page("docs/how-to/relate-a-charm.md", shell)
-    page.run("juju integrate app:etcd")
+    page.run("juju integrate")
     juju.wait(lambda status: jubilant.all_active(status, "app"), successes=1)
-    assert "app (related application, keys below /tenant/)" in page.run("list-certificates")
-    page.run("juju remove-relation")
+    page.run("list-certificates", shows="app (related application, keys below /tenant/)")
+    page.run("remove-relation")
     page.end()
-    juju.remove_application("app", force=True)
-    wait_rolled(juju)
-
-
-def test_tutorial(folder):
-    shell = Shell(folder, {})
-    page = Page("docs/tutorial/first-cluster.md", shell)
-    page.skip("sudo -i", "this is root")
-    page.skip("cd <the repository>", "dist and .venv lie in the folder of the test")
-    page.skip("./run pack", "they are packed")
-    page.run("export PATH")
-    name = f"first-{os.getpid()}"
-    page.replace("first ", f"{name} ")
-    page.run("add-model", instead=("add-model first", f"add-model {name}"))
-    model = jubilant.Juju(model=name)
-    model.wait_timeout = 300.0
-    try:
-        page.run("deploy easyrsa")
-        page.run("deploy etcd")
-        page.run("juju integrate")
-        page.run("status", instead=("--watch 2s", ""))
-        wait_healthy(model, 1)
-        model.wait(
-            lambda _: (
-                "easyrsa"
-                in model.exec(
-                    "openssl x509 -noout -issuer -in /etc/etcd/tls/server.crt", unit="etcd/0"
-                ).stdout
-            )
-        )
-        page.run("generate-client-certificates")
-        page.run("juju scp")
-        page.run("mkdir")
-        page.replace("<address of etcd/0 in juju status>", address_of(model, "etcd/0"))
-        for word in ("ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_CERT"):
-            page.run(word)
-        page.run("put feature/dark-mode on")
-        assert "on" in page.run("get feature").split()
-        assert '"value":"postgres://db"' in page.run("curl")
-        page.run("add-unit")
-        wait_healthy(model, 3)
-        page.run("status", instead=("--watch 2s", ""))
-        assert page.run("endpoint status").count("2379") == 3
-        page.run("fault crash etcd/1")
-        page.run("health", fails=True)
-        page.run("put feature/dark-mode off")
-        page.run("fault start")
-        wait_healthy(model, 3)
-        page.run("status", instead=("--watch 2s", ""))
-        page.run("remove-unit etcd/2")
-        wait_healthy(model, 2)
-        assert page.run("member list").count("started") == 2
-        page.run("destroy-model")
-        page.end()
-    finally:
-        if name in model.cli("models", include_model=False):
-            model.destroy_model(name, force=True, destroy_storage=True)
-
-
-def test_tls_and_client_certificates(juju, shell, folder):
-    page = Page("docs/how-to/tls-and-client-certificates.md", shell)
-    page.run("deploy easyrsa")
-    page.run("integrate")
-    wait_rolled(juju)
-    page.run("generate-client-certificates")
-    page.run("juju scp")
-    words = ("juju ssh", "sudo -i", "set -a", "endpoint health", "role add", "grant-permission")
-    inside = [page.prepare(word) for word in words]
-    assert inside[0].split() == ["juju", "ssh", "etcd/0"]
-    done = juju.exec(f"bash -c '{'; '.join(inside[2:])}'", unit="etcd/0")
-    assert (done.stdout + done.stderr).count("is healthy") == 3
-    page.run("cn=alice")
-    assert "alice" in page.run("list-certificates")
-    leader = leader_of(juju.status())
-    wait_for(
-        lambda: "alice" in juju.run(leader, "list-certificates").results["output"],
-        60,
-        "the leader hears of the certificate that etcd/0 made",
-    )
-    page.run("cn=alice")
-    wait_rolled(juju)
-    page.run("rotate-certificates")
-    page.run("plane=server")
-    wait_at_rest(juju)
-    page.run("drop-old=true", fails=True)  # no client authority has been replaced yet
-    juju.run(leader_of(juju.status()), "rotate-ca", {"plane": "client"})
-    wait_at_rest(juju)
-    with open_network() as network:
-        page.use(Shell(folder, {}, network))
-        page.run("openssl req")
-        page.run("for name in m1 alice")
-        with open_daemon(network, folder, page.prepare("raftkvd --name m1")):
-            wait_for(lambda: is_listening(network, "10.0.0.1:2379"), 30, "raftkvd serves TLS")
-            assert page.run("put colour blue") == "OK\n"
-    page.end()
-    juju.remove_relation("etcd:certificates", "easyrsa:client")
-    wait_rolled(juju)
-
-
-def wait_at_rest(juju) -> None:
-    """Wait until no authority is being replaced."""
-
-    def is_at_rest(status: jubilant.Status) -> bool:
-        show = juju.cli("show-unit", leader_of(status), "--format", "json")
-        return is_healthy(status, 3) and '"rotation":' not in show
-
-    juju.wait(is_at_rest, successes=2)
-
-
-def test_operate(juju, shell):
-    page = Page("docs/how-to/operate.md", shell)
-    renumber(juju, page)
-    text = (ROOT / "docs/how-to/operate.md").read_text()
-    rows = re.findall(r"^\|.*`(juju run [^`]+)`", text, re.MULTILINE)
-    assert len(rows) >= 9
-    for command in rows:
-        if "remove-member" in command:
-            continue  # it needs a member that belongs to no unit: tests/unit/etcd_charm has one
-        print(shell.run(command).stdout)
-        if "pause" in command:
-            juju.run("etcd/1", "resume")
-            wait_healthy(juju, 3)
-    page.run("heartbeat_interval=150")
-    wait_rolled(juju)
-    page.run("port=3379")
-    wait_rolled(juju)
-    juju.config("etcd", reset=["port", "management_port"])
-    wait_rolled(juju)
-    page.run("network-profile=measured")
-    wait_rolled(juju)
-    page.run("refresh")
-    wait_rolled(juju)
-    page.run("attach-resource")
-    wait_rolled(juju)
-    page.prepare("etcd-upgrade.charm")  # test_refresh has the first release
-    page.run("tls=false")
-    juju.wait(
-        lambda status: all(
-            unit.workload_status.message.endswith("plain http")
-            for unit in status.apps["etcd"].units.values()
-        ),
-        successes=2,
-    )
-    page.run("tls=true")
-    wait_rolled(juju)
-    page.end()
-
-
-def test_back_up_and_restore(juju, shell, folder):
-    page = Page("docs/how-to/back-up-and-restore.md", shell)
-    leader = leader_of(juju.status())
-    page.replace("etcd/0", leader)
-    page.replace("etcd/leader", leader)
-    page.replace("new-etcd/0", "new-etcd/0")  # another application's
-    words = page.run("snapshot")
-    name = SNAPSHOT.search(words)[0]
-    page.replace("<snapshot.path>", f"/home/ubuntu/etcd-snapshots/{name}")
-    page.replace("etcd-snapshot-….tar.gz", name)
-    page.run("juju scp")
-    assert page.run("sha256sum").split()[0] in words
-    assert hashlib.sha256((folder / name).read_bytes()).hexdigest() in words
-    assert name in page.run("list-snapshots")
-    page.run("verify-snapshot")
-    page.run("snapshot-schedule=daily")
-    wait_rolled(juju)
-    page.run("juju status")
-    juju.config("etcd", reset=["snapshot-schedule", "snapshot-retention"])
-    with serve_bucket(find_own_address(address_of(juju, leader)), folder) as store:
-        use_a_bucket(juju, page, store, folder)
-    page.run("attach-resource")
-    wait_rolled(juju)
-    page.run("restore")
-    wait_restored(juju, 3)
-    page.run("juju status")
-    page.run("deploy etcd new-etcd")
-    wait_healthy(juju, 1, "new-etcd")
-    page.run("new-etcd/0 restore")
-    wait_restored(juju, 1, "new-etcd")
-    page.run("add-unit")
-    wait_healthy(juju, 3, "new-etcd")
-    juju.remove_application("new-etcd", destroy_storage=True, force=True)
-    with open_network() as network, open_daemon(network, folder, ".venv/bin/raftkvd"):
-        wait_for(lambda: is_answering(network, "http://127.0.0.1:2379/health"), 30, "raftkvd")
-        page.use(Shell(folder, {}, network))
-        page.replace("<one member>", "127.0.0.1:2379")
-        page.run("snapshot save")
-        page.run("snapshot status")
-        page.run("snapshot restore")
-        page.replace("<all members>", "127.0.0.1:2379")
-        archiver = page.prepare("archive changes/")
-        with open_daemon(network, folder, archiver):
-            undo_by_archive(page, Shell(folder, {}, network))
-        restored = (
-            ".venv/bin/raftkvd --name m1 --data-dir m1.later --listen-peer-urls http://127.0.0.1:3380 "
-            "--listen-client-urls http://127.0.0.1:3379 --advertise-client-urls http://127.0.0.1:3379"
-        )
-        with open_daemon(network, folder, restored):
-            wait_for(lambda: is_answering(network, "http://127.0.0.1:3379/health"), 30, "restored")
-            read = ".venv/bin/raftkvctl --endpoints 127.0.0.1:3379 get greeting --print-value-only"
-            assert Shell(folder, {}, network).run(read).stdout == "hello\n"
-        page.end()
-
-
-def undo_by_archive(page: Page, shell: Shell) -> None:
-    """Restore what was there before a mistake, without Juju."""
-    ctl = ".venv/bin/raftkvctl --endpoints 127.0.0.1:2379"
-    for command in ("rm backup.db", f"{ctl} snapshot save backup.db", f"{ctl} put greeting hello"):
-        done = shell.run(command)
-        assert done.returncode == 0, done.stdout
-    # A change counts from when the archiver has noticed it, which may be in the next second.
-    wait_for(lambda: shell.run("ls changes/*.changes").returncode == 0, 60, "it is archived")
-    kept_s = int(time.time())
-    wait_for(lambda: int(time.time()) > kept_s, 5, "the next second begins")
-    shell.run(f"{ctl} put greeting mistake")
-    page.replace(
-        "2026-12-18 14:03:20", time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(kept_s + 1))
-    )
-    restore = page.prepare("--changes changes/").partition("#")[0]
-    flags = "--name m1 --data-dir m1.later --initial-cluster m1=http://10.0.0.1:2380"
-    restore += f"{flags} --initial-advertise-peer-urls http://10.0.0.1:2380"
-    wait_for(lambda: shell.run(restore).returncode == 0, 60, "the mistake is in the archive")
-
-
-def use_a_bucket(juju, page: Page, store: BucketServer, folder: Path) -> None:
-    """The sections about buckets; the provider is our stand-in, the store a server of S3."""
-
-    (folder / "access.key").write_text(store.access_key)
-    (folder / "secret.key").write_text(store.secret_key)
-    page.run("deploy s3-integrator")
-    page.replace("https://s3.example.org", store.url)
-    page.run("endpoint=")
-    page.replace("secret:<store-keys>", page.run("add-secret store-keys").strip())
-    page.run("grant-secret store-keys")
-    page.run("credentials=")
-    page.run("integrate etcd:s3-parameters")
-    juju.wait(jubilant.all_agents_idle, successes=3)
-    page.run("juju status")
-    page.run("openssl rand")
-    page.replace("secret:<etcd-snapshots>", page.run("add-secret etcd-snapshots").strip())
-    page.run("grant-secret etcd-snapshots")
-    page.run("snapshot-key=")
-    found = re.search(r"\S+\.tar\.gz\.enc", page.run("snapshot"))
-    assert found
-    assert f"id={found[0]}" in page.run("list-snapshots")
-    page.replace("<snapshot.id>", found[0])
-    go_back(juju, page, folder)
-    page.run("deploy etcd new-etcd")
-    page.run("grant-secret etcd-snapshots")
-    page.run("snapshot-key=")
-    page.run("integrate new-etcd:s3-parameters")
-    wait_healthy(juju, 1, "new-etcd")
-    juju.wait(jubilant.all_agents_idle, successes=3)
-    assert f"id={found[0]}" in page.run("list-snapshots")
-    page.run("restore id=")
-    page.run("add-unit")
-    wait_healthy(juju, 3, "new-etcd")
-    juju.remove_application("new-etcd", "s3-integrator", destroy_storage=True, force=True)
-    juju.config("etcd", reset="snapshot-key")
-    juju.wait(lambda status: "new-etcd" not in status.apps, successes=1)
-
-
-def go_back(juju, page: Page, folder: Path) -> None:
-    """To a second after which there was another write."""
-    credentials = folder / "undo"
-    credentials.mkdir()
-    keys = Keys(juju, credentials)
-    keys.put("greeting", "hello")
-    kept_s = int(time.time())
-    wait_for(lambda: int(time.time()) > kept_s, 5, "the next second begins")
-    mistake = keys.put("greeting", "by mistake")
-    leader = leader_of(juju.status())
-    wait_for(lambda: reaches(juju, leader, mistake), 60, "the mistake is in the bucket")
-    assert "restorable" in page.run("list-snapshots")
-    when = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(kept_s + 1))
-    page.replace("2026-12-18 14:03:20", when)
-    page.run("restore time=")
-    wait_restored(juju, 3)
-    assert keys.get("greeting") == "hello"
-
-
-def test_change_the_engine(folder, tmp_path):
-    """In a model of its own: it ends with three applications."""
-    for name in ("etcd", "etcdctl"):
-        (folder / name).symlink_to(find_program(name))
-    with open_model() as model:
-        model.deploy(ETCD, "etcd")
-        wait_healthy(model, 1)
-        Keys(model, tmp_path).put("greeting", "hello")
-        page = Page("docs/how-to/change-the-engine.md", Shell(folder, {"JUJU_MODEL": model.model}))
-        name = SNAPSHOT.search(page.run("etcd/leader snapshot"))[0]
-        page.replace("etcd/0:<snapshot.path>", f"etcd/0:/home/ubuntu/etcd-snapshots/{name}")
-        page.replace("etcd-snapshot-….tar.gz", name)
-        page.run("juju scp")
-        page.run("engine=etcd")
-        wait_healthy(model, 1, "original")
-        page.run("attach-resource")
-        page.run("original/0 restore")
-        wait_restored(model, 1, "original")
-        page.run("add-unit")
-        wait_healthy(model, 3, "original")
-        name = SNAPSHOT.search(page.run("original/0 snapshot"))[0]
-        page.replace(
-            "original/0:<snapshot.path>", f"original/0:/home/ubuntu/etcd-snapshots/{name}"
-        )
-        page.run("juju scp")
-        page.run("deploy ./dist/etcd.charm again")
-        wait_healthy(model, 1, "again")
-        page.run("attach-resource")
-        page.run("again/0 restore")
-        wait_restored(model, 1, "again")
-        page.run("add-unit")
-        wait_healthy(model, 3, "again")
-        assert Keys(model, tmp_path, "again").get("greeting") == "hello"
-        page.end()
-
-
-def test_keep_a_standby(folder, tmp_path):
-    """In a model of its own: a planned switch, and the way back."""
-
-    def follow(page: Page, followed: str) -> None:
-        page.run("generate-client-certificates")
-        page.run("juju scp")
-        page.run("tar xf")
-        urls = ",".join(list_endpoints(model.status(), followed))
-        page.replace("https://10.0.0.1:2379,https://10.0.0.2:2379", urls)
-        page.replace("secret:<primary>", page.run("add-secret").strip())
-        page.run("grant-secret")
-        page.run("follow=secret")
-        page.run("juju status")
-
-    def is_standby(app: str) -> Callable[[jubilant.Status], bool]:
-        return lambda status: "revisions and" in status.apps[app].app_status.message
-
-    with open_model() as model:
-        model.deploy(ETCD, "etcd")
-        wait_healthy(model, 1)
-        (tmp_path / "old").mkdir()  # each cluster has credentials of its own
-        old = Keys(model, tmp_path / "old")
-        old.put("before", "1")
-        shell = Shell(folder, {"JUJU_MODEL": model.model})
-        page = Page("docs/how-to/keep-a-standby.md", shell)
-        page.run("deploy ./dist/etcd.charm standby")
-        wait_healthy(model, 1, "standby")
-        follow(page, "etcd")
-        model.wait(is_standby("standby"), successes=1)
-        last = old.put("while", "2")
-        found = re.search(r"up to revision (\d+)", page.run("promote"))
-        assert found
-        assert int(found[1]) >= last
-        with pytest.raises(KvClientError, match="took over"):
-            old.put("after", "lost")
-        new = Keys(model, tmp_path, "standby")
-        wait_for(lambda: new.get("while") == "2", 30, "the new primary has its own users")
-        new.put("after", "3")
-        page.run("--reset follow")
-        for word in ("set -a", "standby retire"):
-            page.skip(word, "the primary was not lost")
-        page.end()
-        back = Page("docs/how-to/keep-a-standby.md", shell)
-        back.skip("deploy", "the old primary is there")
-        names = {
-            "etcd/leader": "standby/0",
-            "primary standby": "former etcd",
-            "config standby": "config etcd",
-        }
-        for word, other in (names | {"add-secret primary": "add-secret former"}).items():
-            back.replace(word, other)
-        follow(back, "standby")
-        model.wait(is_standby("etcd"), successes=1)
-
-        def reads_what_came_after() -> bool:
-            try:
-                return old.get("after") == "3"
-            except KvClientError as error:
-                print(error)
-                return False
-
-        wait_for(reads_what_came_after, 30, "the old primary serves reads")
+    remove(juju, "app")
+    wait_idle(juju)
 
 
 def test_scale(juju, shell):
     page = Page("docs/how-to/scale.md", shell)
     renumber(juju, page)
-    page.run("add-unit")
+    page.run("add-unit -n 2")
     wait_healthy(juju, 5)
-    page.run("remove-unit")
+    page.run("remove-unit etcd/2")
     wait_healthy(juju, 4)
-    juju.remove_unit(max(juju.status().apps["etcd"].units, key=number_of))
-    wait_healthy(juju, 3)
-    renumber(juju, page)
-    page.run("add-unit")  # for the only unit; three may do the same
-    page.run("remove-unit")
-    wait_healthy(juju, 3)
-    renumber(juju, page)
-    survivor, *others = sorted(juju.status().apps["etcd"].units, key=number_of)
-    for unit in others:
-        juju.cli("fault", "crash", unit)
-    juju.wait(lambda status: status.apps["etcd"].units[survivor].leader)
-    page.run("remove-unit")
-    refused = page.run("rebuild-cluster", fails=True)
-    page.replace("<cluster id>", re.search(r"confirm=([0-9a-f]+)", refused)[1])
-    page.run("rebuild-cluster")
-    wait_healthy(juju, 1)
+    page.run("remove-unit etcd/1")
+    wait_idle(juju, 4)
+    assert page.run("members").count("voter") >= 3
+    page.end()
+    juju.remove_unit(list_units(juju)[-1])
+    wait_idle(juju)
+
+
+def test_storage(juju, shell):
+    juju.deploy(ETCD, "other")
+    wait_healthy(juju, 1, "other")
+    page = Page("docs/how-to/storage.md", shell)
+    page.replace("ebs-ssd,20G", "rootfs,1G")
+    page.replace("etcd/0", "other/0")
+    page.run("add-storage")
+    link = page.prepare("readlink")
+    wait_for(lambda: "/storage/data/" in shell.run(link).stdout, 300, "the data has moved")
+    for word in ("--attach-storage", "adopt-data"):
+        page.skip(word, "test_adoption does this with both engines")
+    page.end()
+    remove(juju, "other")
+
+
+def test_change_the_engine(juju, shell, keys, tmp_path):
+    for name in ("etcd", "etcdctl"):
+        (tmp_path / name).symlink_to(find_program(name))
+    keys.put("greeting", "hello")
+    page = Page("docs/how-to/change-the-engine.md", shell)
+    page.replace("<snapshot.path>", SNAPSHOT.findall(page.run("snapshot"))[0])
+    page.run("juju deploy")
+    wait_healthy(juju, 1, "upstream")
     page.run("add-unit")
-    wait_healthy(juju, 3)
-    page.run("bootstrap-again", fails=True)  # this cluster exists, so it is refused
-    page.skip("bootstrap-again", "the claimant is not gone: tests/unit/etcd_charm has the case")
+    page.end()
+    wait_idle(juju, 3, "upstream")
+    assert Keys(juju, tmp_path, "upstream").get("greeting") == "hello"
+    undo_a_restore(juju, shell, "upstream", "etcd")
+    remove(juju, "upstream")
+
+
+def follow(juju, page: Page, primary: str, standby: str) -> None:
+    page.replace(ENDPOINTS, ",".join(list_endpoints(juju.status(), primary)))
+    page.replace("secret:<primary>", page.run("add-secret").strip())
+    page.run("follow=secret")
+    juju.wait(says("revisions and", standby))
+    page.run("juju status", shows="standby of https://")
     page.end()
 
 
-def test_storage(folder):
-    with open_model() as model:
-        page = Page("docs/how-to/storage.md", Shell(folder, {"JUJU_MODEL": model.model}))
-        page.replace("ebs-ssd,10G", "rootfs,1G")
-        page.run("storage-pools")
-        page.run("deploy etcd --storage")
-        wait_healthy(model, 1)
+def test_create_a_standby_switch_over_and_fail_over(juju, shell, tmp_path):
+    """`standby` takes over as planned. Then it is lost, and `etcd` takes over by force."""
+    (tmp_path / "old").mkdir()
+    old = Keys(juju, tmp_path / "old")
+    page = Page("docs/how-to/create-a-standby.md", shell)
+    page.run("juju deploy")
+    wait_healthy(juju, 3, "standby")
+    follow(juju, page, "etcd", "standby")
+
+    last = old.put("before", "the switchover")
+    page = Page("docs/how-to/switch-over.md", shell)
+    assert int(re.findall(r"up to revision (\d+)", page.run("promote"))[0]) >= last
+    page.run("--reset follow")
+    juju.wait(says("takes no writes"), successes=1)
+    page.run("juju status", shows="takes no writes")
+    page.end()
+    with pytest.raises(KvClientError, match="took over"):
+        old.put("after", "lost")
+    wait_idle(juju, 3, "standby")
+    (tmp_path / "new").mkdir()
+    Keys(juju, tmp_path / "new", "standby").put("after", "the switchover")
+
+    page = Page("docs/how-to/create-a-standby.md", shell)
+    page.skip("juju deploy", "the old primary becomes the standby")
+    page.replace("etcd/leader", "standby/leader")
+    page.replace("add-secret primary", "add-secret second")
+    page.replace("primary standby", "second etcd")
+    page.replace("config standby", "config etcd")
+    page.replace("status standby", "status etcd")
+    follow(juju, page, "standby", "etcd")
+
+    lost = list_units(juju, "standby")
+    inject(juju, "crash", *lost)
+    page = Page("docs/how-to/fail-over.md", shell)
+    for word in ("status ", "config ", "run "):
+        page.replace(f"{word}standby", f"{word}etcd")
+    page.run("juju status")
+    page.run("--reset follow")
+    wait_idle(juju)
+    page.run("health", shows=HEALTHY)
+    assert Keys(juju, tmp_path).get("after") == "the switchover"
+    inject(juju, "start", *lost)
+    wait_idle(juju, 3, "standby")
+    assert "takes no" in run_on_unit(juju, lost[0], page.prepare("standby retire"))
+    page.end()
+    remove(juju, "standby")
+
+
+def test_tutorial(tmp_path):
+    """In a model of its own, which the page creates and destroys."""
+    (tmp_path / ".venv").symlink_to(ROOT / ".venv")
+    page = Page("docs/tutorial/first-cluster.md", open_shell(tmp_path))
+    page.skip("apt-get", "the packages are installed")
+    page.skip("./run pack", "the charm is packed")
+    name = f"first-{time.time_ns()}"
+    page.replace("-model first", f"-model {name}")
+    page.replace(" --watch 2s", "")
+    model = jubilant.Juju(model=name, wait_timeout=600)
+    try:
+        page.run("juju deploy")
+        unit = wait_healthy(model, 1).apps["etcd"].units["etcd/0"]
+        page.replace("<address>", unit.public_address)
+        page.run("raftkvctl get", shows="feature/dark-mode\non\n")
         page.run("add-unit")
         wait_healthy(model, 3)
-        model.deploy(ETCD, "other")
-        wait_healthy(model, 1, "other")
-        page.replace("etcd/0", "other/0")
-        page.run("add-storage")
-        model.wait(
-            lambda status: (
-                is_healthy(status, 1, "other")
-                and "/storage/data/"
-                in model.exec("readlink /var/lib/etcd-charm/data", unit="other/0").stdout
-            )
-        )
-        page.run("juju status", instead=("--watch 5s", ""))
-        for word in ("--attach-storage", "adopt-data"):
-            page.skip(word, "test_adoption does that with both engines")
+        assert page.run("endpoint status").count("2379") == 3
+        page.run("fault crash")
+        page.run("health", fails=True, shows="cluster is degraded: 2 of 3 members healthy")
+        page.run("fault start")
+        wait_healthy(model, 3)
+        page.run("destroy-model")
         page.end()
-
-
-def test_run_raftkvd_without_juju(folder):
-    with open_network() as network:
-        page = Page("docs/how-to/run-raftkvd-without-juju.md", Shell(folder, {}, network))
-        page.skip("./run pack", "it is packed")
-        page.replace("/opt/raftkv", str(folder / "opt"))
-        page.replace("/var/lib/raftkv", str(folder / "m1.data"))
-        page.run("-m venv")
-        outside = Shell(folder, {})
-        done = outside.run(page.prepare("pip install"))
-        assert done.returncode == 0, done.stdout
-        with open_daemon(network, folder, f"{folder}/opt/bin/{page.prepare('raftkvd')}"):
-            wait_for(lambda: is_answering(network, "http://127.0.0.1:2379/health"), 30, "one")
-        first = page.prepare("raftkvd --name m1")
-        others = [
-            first.replace("name m1", f"name m{n}")
-            .replace("m1.data", f"m{n}.data")
-            .replace("http://127.0.0.1:2379", f"http://127.0.0.{n}:2379")
-            .replace("-urls http://10.0.0.1", f"-urls http://10.0.0.{n}")
-            for n in (2, 3)
-        ]
-        with (
-            open_daemon(network, folder, first),
-            open_daemon(network, folder, others[0]),
-            open_daemon(network, folder, others[1]),
-        ):
-            wait_for(lambda: is_answering(network, "http://10.0.0.1:2379/health"), 60, "three")
-            page.run("ETCDCTL_ENDPOINTS")
-            page.run("put k v")
-            assert page.run("endpoint status").count("10.0.0.") == 3
-            assert "true" in page.run("curl")
-            assert '"kvs"' in page.run("curl")
-            page.run("ls /")
-            inside = Shell(folder, {}, network)
-            inside.run(".venv/bin/raftkvctl --endpoints 10.0.0.1:2379 put app/colour blue")
-            assert 'PUT "app/colour" "blue"' in page.run("history app/colour")
-            for _ in range(2):
-                page.skip("revert app/", "it asks on a terminal: test_undo does it")
-            page.run("member add")
-            fourth = page.prepare("raftkvd --name m4")
-            fourth = fourth.replace(
-                "…",
-                f"--data-dir {folder}/m4.data --listen-client-urls http://10.0.0.4:2379 "
-                "--advertise-client-urls http://10.0.0.4:2379 "
-                "--listen-peer-urls http://10.0.0.4:2380 "
-                "--initial-advertise-peer-urls http://10.0.0.4:2380 --initial-cluster "
-                + ",".join(f"m{n}=http://10.0.0.{n}:2380" for n in (1, 2, 3, 4)),
-            )
-            with open_daemon(network, folder, fourth) as process:
-                wait_for(lambda: is_answering(network, "http://10.0.0.4:2379/version"), 60, "m4")
-                listed = Shell(folder, {}, network).run(
-                    ".venv/bin/raftkvctl --endpoints 10.0.0.1:2379 member list"
-                )
-                row = next(
-                    line
-                    for line in listed.stdout.splitlines()
-                    if ":2380" in line and "10.0.0.4" in line
-                )
-                page.replace("<id>", row.split(",")[0])
-                page.run("member promote")
-                page.run("member remove")
-                process.wait(timeout=60)
-            page.replace("<data-dir>", "m4.data")
-            page.replace("<new-data-dir>", "saved.data")
-            page.run("snapshot export", instead=("python", "opt/bin/python"))
-            page.run("snapshot restore")
-            assert (folder / "saved.data/member").is_dir()
-            with open_daemon(network, folder, make_proxy(folder, page.prepare("--proxy on"))):
-                proxy = "http://127.0.0.9:2379/v2/keys/by-proxy"
-                wait_for(lambda: is_answering(network, proxy, "-XPUT", "-dvalue=1"), 30, "proxy")
-            with open_daemon(network, folder, page.prepare("gateway start")):
-                url = "http://127.0.0.1:23790/health"
-                wait_for(lambda: is_answering(network, url), 30, "gateway")
-            proxy_command = re.sub(
-                r"--(cacert|cert|key) \S+", "", page.prepare("grpc-proxy start")
-            )
-            with open_daemon(network, folder, f"{proxy_command} --namespace team/"):
-                wait_for(lambda: is_answering(network, url), 30, "the gRPC proxy")
-                written = inside.run(".venv/bin/raftkvctl --endpoints 127.0.0.1:23790 put k w")
-                assert written.returncode == 0, written.stdout
-                found = inside.run(".venv/bin/raftkvctl --endpoints 10.0.0.1:2379 get team/k")
-                assert found.stdout.splitlines() == ["team/k", "w"]
-            standby = page.prepare("raftkvd --name s1").replace(
-                "…",
-                f"--data-dir {folder}/s1.data --listen-client-urls http://10.0.0.4:2379 "
-                "--advertise-client-urls http://10.0.0.4:2379 "
-                "--listen-peer-urls http://10.0.0.4:2380 "
-                "--initial-advertise-peer-urls http://10.0.0.4:2380 "
-                "--initial-cluster s1=http://10.0.0.4:2380",
-            )
-            with open_daemon(network, folder, standby):
-                url = "http://10.0.0.4:2379/readyz"
-                wait_for(lambda: is_answering(network, url), 60, "the standby")
-                wait_for(lambda: is_following(inside, "10.0.0.4:2379"), 60, "it has a copy")
-                assert "standby of http://10.0.0.1:2379" in page.run("standby status")
-                assert "up to revision" in page.run("standby promote")
-        page.end()
-
-
-def is_following(shell: Shell, endpoint: str = "") -> bool:
-    flags = f"--endpoints {endpoint}" if endpoint else ""
-    command = f".venv/bin/raftkvctl {flags} standby status"
-    return "behind the primary: 0 revisions" in shell.run(command).stdout
-
-
-@pytest.mark.parametrize("is_newest", [False, True])
-def test_move_in_from_etcd(folder, *, is_newest):
-    etcd = find_program("etcd", is_newest)
-    authority = Authority(folder, "ca")
-    server, server_key = authority.issue("old", host="10.0.0.1")
-    for name, files in (
-        ("server", authority.issue("server", host="10.0.0.2")),
-        ("client", authority.issue("client")),
-    ):
-        for path, suffix in zip(files, ("crt", "key"), strict=True):
-            path.rename(folder / f"{name}.{suffix}")
-    (folder / "etcdctl").symlink_to(find_program("etcdctl"))
-    with open_network() as network:
-        path = f"{folder}:{folder}/.venv/bin:{os.environ['PATH']}"
-        shell = Shell(folder, {"PATH": path}, network)
-        page = Page("docs/how-to/move-in-from-etcd.md", shell)
-        page.replace("/var/lib/raftkv", str(folder / "n1.data"))
-        old = (
-            f"{etcd} --data-dir {folder}/old --listen-client-urls https://10.0.0.1:2379 "
-            f"--advertise-client-urls https://10.0.0.1:2379 --cert-file {server} "
-            f"--key-file {server_key} --client-cert-auth --trusted-ca-file {authority.path}"
-        )
-        theirs = (
-            "raftkvctl --endpoints https://10.0.0.1:2379 "
-            "--cacert ca.crt --cert client.crt --key client.key"
-        )
-        with open_daemon(network, folder, old):
-            wait_for(lambda: shell.run(f"{theirs} put k old").returncode == 0, 60, "etcd")
-            for words in (  # users without passwords: only a certificate tells who one is
-                "user add root --no-password",
-                "user grant-role root root",
-                "user add client --no-password",
-                "user grant-role client root",
-                "auth enable",
-            ):
-                assert shell.run(f"{theirs} {words}").returncode == 0, words
-            with open_daemon(network, folder, f".venv/bin/{page.prepare('raftkvd --name n1')}"):
-                page.run("export")
-                page.run("export")
-                wait_for(lambda: is_following(shell), 60, "it has a copy")
-                assert "standby of https://10.0.0.1:2379" in page.run("standby status")
-                hashed = shell.run(f"{theirs} endpoint hashkv").stdout.split()
-                assert page.run("hashkv").split()[1] == hashed[1]
-                assert "would work now" in page.run("--dry-run")
-                assert "up to revision" in page.run("standby promote")
-                assert "corrupt cluster" in shell.run(f"{theirs} put k late").stdout
-                assert "corrupt cluster" in shell.run(f"{theirs} del k").stdout
-                assert shell.run("raftkvctl put k new").stdout == "OK\n"
-                page.run("snapshot save")
-        page.run("snapshot restore")
-        page.end()
-
-
-def make_proxy(folder: Path, command: str) -> str:
-    """Read the page's proxy, which is for TLS, as one for the page's members in plain http.
-
-    The proxy with certificates is `test_consumers`' and `daemon/test_proxy`'s.
-    """
-    command = command.replace("https://", "http://").replace("/var/lib/proxy", f"{folder}/proxy")
-    command = command.replace("http://127.0.0.1:2379", "http://127.0.0.9:2379")
-    return re.sub(r"--peer-\S+-file \S+", "", command)
-
-
-@contextmanager
-def open_network() -> Iterator[str]:
-    """A network of its own with the pages' addresses, so that no port is anybody else's."""
-    name = f"pages-{os.getpid()}-{time.monotonic_ns() % 10_000}"
-    subprocess.run(["ip", "netns", "add", name], check=True)
-    try:
-        for words in (
-            "link set lo up",
-            *(f"addr add 10.0.0.{n}/32 dev lo" for n in range(1, 5)),
-        ):
-            subprocess.run(["ip", "-n", name, *words.split()], check=True)
-        yield name
     finally:
-        subprocess.run(["ip", "netns", "del", name], check=True)
-
-
-@contextmanager
-def open_daemon(network: str, folder: Path, command: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A page's command that does not end by itself."""
-    words = command.partition(" #")[0].strip().removesuffix("&")
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
-    with (folder / "daemons.log").open("ab") as log:
-        process = subprocess.Popen(
-            ["ip", "netns", "exec", network, "sh", "-c", f"exec {words}"],
-            cwd=folder, env=environment, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
-        )  # fmt: skip
-    try:
-        yield process
-    finally:
-        process.terminate()
-        process.wait(timeout=30)
-
-
-def is_answering(network: str, url: str, *arguments: str) -> bool:
-    command = ["ip", "netns", "exec", network, "curl", "-sSf", "--max-time", "2", *arguments, url]
-    return subprocess.run(command, check=False, capture_output=True).returncode == 0
-
-
-def is_listening(network: str, address: str) -> bool:
-    command = [
-        "ip",
-        "netns",
-        "exec",
-        network,
-        "curl",
-        "-sSk",
-        "--max-time",
-        "2",
-        f"https://{address}/",
-    ]
-    done = subprocess.run(command, check=False, capture_output=True, text=True)
-    return "certificate required" in done.stderr or done.returncode == 0
-
-
-@pytest.mark.parametrize("engine", ["raftkv", "etcd"])
-def test_undo_a_restore(folder, engine):
-    programs = ("etcd", "etcdctl") if engine == "etcd" else ()
-    resources = {name: str(find_program(name)) for name in programs}
-    with open_model() as juju:
-        juju.deploy(ETCD, "etcd", num_units=2, config={"engine": engine}, resources=resources)
-        leader = leader_of(wait_healthy(juju, 2))
-        keys = Keys(juju, folder)
-        path = juju.run(leader, "snapshot").results["snapshot"]["path"]
-        keys.put("last", "write")
-        juju.run(leader, "restore", {"path": path, "allow-revision-rollback": True}, wait=300)
-        wait_restored(juju, 2)
-        assert keys.get("last") is None
-        page = Page("docs/how-to/undo-a-restore.md", Shell(folder, {"JUJU_MODEL": juju.model}))
-        page.replace("<time>", "*")
-        if engine == "etcd":
-            page.replace("raftkv/current/bin/raftkvd", "etcd-engine/current/bin/etcd")
-            page.replace("raftkvctl", "etcdctl")
-            page.replace("restore path", "restore allow-revision-rollback=true path")
-        words = ("mkdir", "tar xf", "systemd-run", "snapshot save", "systemctl stop")
-        juju.exec(" && ".join(map(page.prepare, words)), unit=leader)
-        page.run("snapshot")
-        page.run("restore")
-        page.end()
-        wait_restored(juju, 2)
-        assert keys.get("last") == "write"
+        if name in model.cli("models", include_model=False):
+            model.destroy_model(name, force=True, destroy_storage=True)

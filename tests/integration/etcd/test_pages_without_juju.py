@@ -1,0 +1,235 @@
+"""Runs the manual's commands for a standalone `raftkvd`, in a network namespace of their own."""
+
+import os
+import re
+import select
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.integration.etcd.test_engine_etcd import find_program
+from tests.kit.authority import Authority
+from tests.kit.pages import EXAMPLE_TIME, ROOT, Page, Shell, read_blocks, wait_next_second
+from tests.kit.waiting import wait_for
+
+pytestmark = [pytest.mark.integration, pytest.mark.long]
+
+
+@pytest.fixture
+def folder(tmp_path):
+    (tmp_path / ".venv").symlink_to(ROOT / ".venv")
+    return tmp_path
+
+
+@contextmanager
+def open_network() -> Iterator[str]:
+    """A network of its own with the pages' addresses, so that no port is anybody else's."""
+    name = f"pages-{os.getpid()}-{time.monotonic_ns() % 10_000}"
+    subprocess.run(["ip", "netns", "add", name], check=True)
+    try:
+        for words in (
+            "link set lo up",
+            *(f"addr add 10.0.0.{n}/32 dev lo" for n in range(1, 5)),
+        ):
+            subprocess.run(["ip", "-n", name, *words.split()], check=True)
+        yield name
+    finally:
+        subprocess.run(["ip", "netns", "del", name], check=True)
+
+
+@contextmanager
+def open_daemon(network: str, folder: Path, command: str) -> Iterator[subprocess.Popen[bytes]]:
+    """A page's command that does not end by itself."""
+    words = command.partition(" #")[0].strip().removesuffix("&")
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
+    with (folder / "daemons.log").open("ab") as log:
+        process = subprocess.Popen(
+            ["ip", "netns", "exec", network, "sh", "-c", f"exec {words}"],
+            cwd=folder, env=environment, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
+        )  # fmt: skip
+    try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait(timeout=30)
+
+
+def wait_serving(shell: Shell, flags: str = "") -> None:
+    command = f"raftkvctl {flags} endpoint health"
+    wait_for(lambda: shell.run(command).returncode == 0, 90, command)
+
+
+def test_readme(folder):
+    with open_network() as network:
+        shell = Shell(folder, {}, network)
+        page = Page("README.md", shell)
+        page.skip("./run demo", "it has a test of its own")
+        page.skip("./run test", "it runs this test")
+        page.skip("./run pack", "the charm is packed")
+        page.skip("juju deploy", "test_pages deploys it")
+        page.skip("pip install .", "the checkout's .venv has it")
+        with open_daemon(network, folder, page.prepare("raftkvd")):
+            wait_serving(shell)
+            page.run("put feature/dark-mode", shows="OK")
+            page.end()
+            (program,) = read_blocks("README.md", "python")
+            command = ["ip", "netns", "exec", network, sys.executable, "-c", program]
+            with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+                output = process.stdout
+                assert output is not None
+
+                def is_printed() -> bool:
+                    """The program's watch may begin after the first write."""
+                    shell.run("raftkvctl put feature/dark-mode off")
+                    return bool(select.select([output], [], [], 1)[0])
+
+                try:
+                    assert output.readline() == "b'on'\n"
+                    wait_for(is_printed, 30, "the program prints a change")
+                    assert output.readline() == "b'feature/dark-mode' b'off'\n"
+                finally:
+                    process.terminate()
+
+
+def test_use_the_python_client(folder):
+    for path, name in zip(Authority(folder, "ca").issue("me"), ("crt", "key"), strict=True):
+        path.rename(folder / f"client.{name}")
+    with open_network() as network, open_daemon(network, folder, "raftkvd"):
+        shell = Shell(folder, {}, network)
+        wait_serving(shell)
+        for program in read_blocks("docs/how-to/use-the-python-client.md", "python"):
+            done = shell.run(shlex.join([sys.executable, "-c", program]))
+            assert done.returncode == 0, done.stdout
+            assert done.stdout.split() == re.findall(r"print\(.*  # (.*)", program)
+
+
+def test_run_raftkvd_and_recover_from_lost_quorum(folder):
+    with open_network() as network, ExitStack() as stack:
+        page = Page("docs/how-to/run-raftkvd-without-juju.md", Shell(folder, {}))
+        page.replace("/opt/raftkv", str(folder / "opt"))
+        page.replace("pip install .", f"pip install {ROOT}")
+        page.replace("/var/lib/raftkv", "m1.data")
+        page.run("pip install")
+        shell = Shell(folder, {}, network)
+        page.use(shell)
+        page.run("for pair in")
+        template, _, founders = page.prepare("raftkvd --name m1").partition("--initial-cluster ")
+
+        def start(number: int, flags: str) -> subprocess.Popen[bytes]:
+            own = template.replace("m1", f"m{number}").replace("10.0.0.1", f"10.0.0.{number}")
+            return stack.enter_context(open_daemon(network, folder, f"opt/bin/{own} {flags}"))
+
+        members = [start(number, f"--initial-cluster {founders}") for number in (1, 2, 3)]
+        page.run("ETCDCTL_CACERT")
+        wait_serving(shell)
+        assert page.run("endpoint health").count("is healthy") == 3
+        page.replace("<old id>", re.findall(r"(\w+), started, m3", page.run("member list"))[0])
+        page.run("member remove")
+        members.pop().wait(timeout=60)
+        (cluster,) = re.findall(r'ETCD_INITIAL_CLUSTER="(.*)"', page.run("member add"))
+        page.end()
+        members.append(start(4, f"--initial-cluster {cluster} --initial-cluster-state existing"))
+        wait_serving(shell, "--endpoints https://10.0.0.4:2379")
+
+        shell.run("raftkvctl put greeting hello")
+        for member in members:
+            member.kill()
+            member.wait()
+        page = Page("docs/how-to/recover-without-juju.md", shell)
+        page.replace("/var/lib/raftkv", "m1.data")
+        page.run("inspect", shows="lastTerm")
+        start(1, page.prepare("--force-new-cluster").removeprefix("raftkvd <usual flags>"))
+        wait_serving(shell, "--endpoints https://10.0.0.1:2379")
+        assert page.run("member list").count("started") == 1
+        page.end()
+        assert shell.run("raftkvctl get greeting").stdout.split() == ["greeting", "hello"]
+
+
+def test_back_up_and_restore(folder):
+    with open_network() as network:
+        shell = Shell(folder, {}, network)
+        page = Page("docs/how-to/back-up-without-juju.md", shell)
+        page.replace("<one member>", "127.0.0.1:2379")
+
+        def write_until_archived(value: str) -> None:
+            before = set(folder.glob("changes/*.changes"))
+
+            def is_archived() -> bool:
+                shell.run(f"raftkvctl put greeting {value}")
+                return set(folder.glob("changes/*.changes")) > before
+
+            wait_for(is_archived, 60, "the write is archived")
+
+        with open_daemon(network, folder, "raftkvd"):
+            wait_serving(shell)
+            with open_daemon(network, folder, page.prepare("archive changes/")):
+                write_until_archived("first")
+                page.run("snapshot save")
+                write_until_archived("hello")
+                page.replace(EXAMPLE_TIME, wait_next_second())
+                write_until_archived("mistake")
+                page.run("--verify")
+        page.run("snapshot restore")
+        page.end()
+        with open_daemon(network, folder, "raftkvd --name m1 --data-dir m1.new"):
+            wait_serving(shell)
+            assert shell.run("raftkvctl get greeting").stdout.split() == ["greeting", "hello"]
+
+
+@pytest.mark.parametrize("is_newest", [False, True])
+def test_move_in_from_etcd(folder, *, is_newest):
+    etcd = find_program("etcd", is_newest)
+    authority = Authority(folder, "ca")
+    server, server_key = authority.issue("old", host="10.0.0.1")
+    for name, files in (
+        ("server", authority.issue("server", host="10.0.0.2")),
+        ("client", authority.issue("client")),
+    ):
+        for path, suffix in zip(files, ("crt", "key"), strict=True):
+            path.rename(folder / f"{name}.{suffix}")
+    (folder / "etcdctl").symlink_to(find_program("etcdctl"))
+    with open_network() as network:
+        path = f"{folder}:{os.environ['PATH']}"
+        shell = Shell(folder, {"PATH": path}, network)
+        page = Page("docs/how-to/move-in-from-etcd.md", shell)
+        page.replace("/var/lib/raftkv", str(folder / "n1.data"))
+        old = (
+            f"{etcd} --data-dir {folder}/old --listen-client-urls https://10.0.0.1:2379 "
+            f"--advertise-client-urls https://10.0.0.1:2379 --cert-file {server} "
+            f"--key-file {server_key} --client-cert-auth --trusted-ca-file {authority.path}"
+        )
+        theirs = (
+            "raftkvctl --endpoints https://10.0.0.1:2379 "
+            "--cacert ca.crt --cert client.crt --key client.key"
+        )
+        with open_daemon(network, folder, old):
+            wait_for(lambda: shell.run(f"{theirs} put k old").returncode == 0, 60, "etcd")
+            for words in (  # users without passwords: only a certificate tells who one is
+                "user add root --no-password",
+                "user grant-role root root",
+                "user add client --no-password",
+                "user grant-role client root",
+                "auth enable",
+            ):
+                assert shell.run(f"{theirs} {words}").returncode == 0, words
+            with open_daemon(network, folder, page.prepare("raftkvd --name n1")):
+                page.run("export")
+                status = page.prepare("standby status")
+                copied = "behind the primary: 0 revisions"
+                wait_for(lambda: copied in shell.run(status).stdout, 60, "the copy is complete")
+                hashed = shell.run(f"{theirs} endpoint hashkv").stdout.split()
+                assert page.run("hashkv").split()[1] == hashed[1]
+                assert "would work now" in page.run("--dry-run")
+                assert "up to revision" in page.run("standby promote")
+                assert "corrupt cluster" in shell.run(f"{theirs} put k late").stdout
+                assert "corrupt cluster" in shell.run(f"{theirs} del k").stdout
+                assert shell.run("raftkvctl put k new").stdout == "OK\n"
+                page.run("snapshot save")
+        page.run("snapshot restore")
+        page.end()
