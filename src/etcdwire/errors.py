@@ -158,6 +158,9 @@ LEARNER_NOT_READY = RequestError(
     Code.FAILED_PRECONDITION,
     "etcdserver: can only promote a learner member which is in sync with leader",
 )
+NOT_SUPPORTED_FOR_LEARNER = RequestError(
+    Code.UNAVAILABLE, "etcdserver: rpc not supported for learner"
+)
 TOO_MANY_LEARNERS = RequestError(
     Code.FAILED_PRECONDITION, "etcdserver: too many learner members in cluster"
 )

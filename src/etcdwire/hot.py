@@ -19,6 +19,8 @@ from etcdwire.protobuf import (
     to_signed,
 )
 
+TXN_BYTES_MAX: Final = limits.TXN_BYTES_MAX
+"""The released name."""
 _SMALL = [bytes((i,)) for i in range(128)]
 
 

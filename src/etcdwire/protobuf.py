@@ -149,11 +149,20 @@ def _read_type(type_text: str) -> tuple[Kind, str, bool, bool]:
     return kind, name, "repeated" in label, "oneof" in label
 
 
+def declare(message: type[Message], table: str) -> None:
+    """Describe a message's fields without ``of``: one ``number name type`` per line."""
+    rows = (line.split(maxsplit=2) for line in table.strip().splitlines())
+    message.FIELDS = tuple(_make_field(int(number), name, text) for number, name, text in rows)
+
+
 def _read_row(field: dataclasses.Field[Any]) -> Field:
-    number = field.metadata["number"]
-    kind, type_name, is_repeated, is_oneof = _read_type(field.metadata["type"])
+    return _make_field(field.metadata["number"], field.name, field.metadata["type"])
+
+
+def _make_field(number: int, name: str, type_text: str) -> Field:
+    kind, type_name, is_repeated, is_oneof = _read_type(type_text)
     tag = encode_varint(number << 3 | (0 if kind in VARINT_KINDS else 2))
-    return Field(number, field.name, kind, type_name, is_repeated, tag, oneof=is_oneof)
+    return Field(number, name, kind, type_name, is_repeated, tag, oneof=is_oneof)
 
 
 _SMALL = [bytes((i,)) for i in range(128)]
@@ -206,6 +215,10 @@ def to_signed(value: int) -> int:
     return value - (1 << 64) if value >> 63 else value
 
 
+_LEASE_IDS: Final = ("lease", "ID")
+"""Signed on the wire, but any 64 bits name a lease: programs make them from hashes."""
+
+
 def _encode_scalar(field: Field, value: Any) -> bytes:
     kind = field.kind
     raw: bytes
@@ -222,7 +235,8 @@ def _encode_scalar(field: Field, value: Any) -> bytes:
         raw = encode(value)
         return encode_varint(len(raw)) + raw
     number = int(value)
-    if not -1 << 63 <= number < 1 << (64 if kind is Kind.UINT64 else 63):
+    is_unsigned = kind is Kind.UINT64 or field.name in _LEASE_IDS
+    if not -1 << 63 <= number < 1 << (64 if is_unsigned else 63):
         raise OverflowError(f"{field.name}: {number} has more than 64 bits")
     return encode_varint(number)
 

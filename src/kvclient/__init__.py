@@ -96,7 +96,6 @@ keep_released_paths(
         "calls": "methods.calls",
         "changes": "archive.changes",
         "connection": "connections.connection",
-        "endpoints": "connections.endpoints",
         "failover": "connections.failover",
         "forks": "coordination.forks",
         "http_pages": "connections.http_pages",

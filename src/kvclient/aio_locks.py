@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import os
-from collections.abc import AsyncGenerator, Coroutine, Sequence
+import sys
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from functools import partial
 from types import TracebackType
-from typing import Any, ClassVar, Final, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from etcdwire import messages as m
-from kvclient.async_client import AsyncClient
 from kvclient.connections.failover import ROUND_PAUSE_S
 from kvclient.connections.time_limits import finish, within
 from kvclient.coordination.blocks import Blocks
@@ -29,6 +30,7 @@ from kvclient.coordination.recipes import (
     find_leader,
     find_predecessor,
     name_leader,
+    warn_still_held,
     write_guarded,
 )
 from kvclient.coordination.renewal import Renewal
@@ -40,9 +42,22 @@ from kvclient.methods.limited import AsyncLimitedCalls
 from kvclient.text import Text, as_bytes
 from kvclient.watches import CompactedError
 
+if TYPE_CHECKING:
+    from kvclient.async_client import AsyncClient
+
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
+
 WATCH_S: Final = 30.0
 """So long a wait goes without a look at the queue. Its watch misses a deletion after a restore to an
 earlier revision, and etcd's gRPC proxy may lose it. Long, as thousands of tasks may wait."""
+
+
+def _coroutine_function(function: F) -> F:
+    """Make ``unittest.mock`` and asyncio treat a function that returns a coroutine as ``async def``."""
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(function)
+    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return function
 
 
 class AsyncKeptLease:
@@ -57,7 +72,6 @@ class AsyncKeptLease:
         self.ttl_s = ttl_s
         self.lost = asyncio.Event()
         self._client = client
-        self._closed_count = client.closed_count
         left_s = until_s - asyncio.get_running_loop().time()
         self._renewal = Renewal(lease_time_s() + left_s - ttl_s, ttl_s)
         self._process_id = os.getpid()
@@ -88,12 +102,9 @@ class AsyncKeptLease:
         )
 
     def kept_on(self) -> AsyncKeptLease:
-        """This one, or another for the same lease if nothing renews it any more: the event loop has
-        ended, or the client was closed.
-        """
+        """This one, or another for the same lease if its task belongs to a former event loop."""
         loop = asyncio.get_running_loop()
-        is_open = self._client.closed_count == self._closed_count
-        if self._task.get_loop() is loop and is_open:
+        if self._task.get_loop() is loop:
             return self
         until_s = loop.time() + self._renewal.left_s(lease_time_s())
         return AsyncKeptLease(self._client, self.lease_id, self.ttl_s, until_s)
@@ -106,8 +117,6 @@ class AsyncKeptLease:
             if not self._renewal.left_s(sent_s):
                 self.lost.set()
                 return
-            if self._client.closed_count != self._closed_count:
-                continue  # its time runs out
             count = len(self._client.endpoints)
             attempt_s = self._renewal.attempt_s(sent_s, count)
             calls = AsyncLimitedCalls(self._client, loop.time() + attempt_s)
@@ -187,17 +196,10 @@ class _Candidate:
         if self._lease is not None:
             await self._lease.lost.wait()
 
-    def __reduce__(self) -> NoReturn:
-        """Raises:
-        TypeError: always. What a copy leaves, its original would lose without a word.
-        """
-        raise TypeError("a place in a queue cannot be copied: make another one for the same name")
-
     def __del__(self) -> None:
-        """Nobody can release it any more: let the next one have it."""
-        lease = getattr(self, "_lease", None)  # it may not have come so far
-        if lease is not None:
-            lease.let_go()
+        """A lock stays held without its object: ``await AsyncLock(client, "job").acquire()``."""
+        if hasattr(self, "fencing_token") and not self.is_lost:  # the constructor may have failed
+            warn_still_held(self.key)
 
     async def _win(self, value: bytes | None, asker: asyncio.Task[Any] | None = None) -> None:
         """Wait for the first place; whatever ends the wait early also ends the candidacy.
@@ -308,7 +310,7 @@ class _Candidate:
                 self._turn.end()  # only now may another task use this object
 
     async def guarded_txn(
-        self, operations: Sequence[m.RequestOp], guards: Sequence[m.Compare] = ()
+        self, operations: Iterable[m.RequestOp], guards: Iterable[m.Compare] = ()
     ) -> m.TxnResponse:
         """Write, but only while this lock is held: checked by the server in the same step.
 
@@ -328,6 +330,7 @@ class AsyncLock(_Candidate):
         """``ttl_s``: the lock expires when its holder has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
 
+    @_coroutine_function
     def acquire(self) -> Coroutine[Any, Any, None]:
         """Wait for the lock; cancel it, or wrap it in ``wait_for``, to give up.
 
@@ -335,7 +338,7 @@ class AsyncLock(_Candidate):
         ``wait_for`` waits in a task of its own.)
 
         Raises:
-            LockLostError: the lease ended while waiting, or somebody deleted the key.
+            LockLostError: the lease ended, the key was deleted, or another task called ``release``.
             KvClientError: the cluster does not answer; once it is in the queue, for up to ``ttl_s``.
         """
         try:
@@ -350,9 +353,8 @@ class AsyncLock(_Candidate):
             self._turn.hand_to(asker)
 
     async def release(self) -> None:
-        """Release the lock: the next in the queue gets it. Does nothing while nobody holds it."""
-        if self.fencing_token:
-            await self._leave()
+        """Release the lock, or end another task's wait for it with ``LockLostError``."""
+        await self._leave()
 
     async def __aenter__(self) -> AsyncLock:  # noqa: PYI034 - Self needs Python 3.11
         await self.acquire()

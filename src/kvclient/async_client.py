@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -29,7 +29,7 @@ from kvclient.coordination.shared_tasks import SharedTask
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.answers import ENDED_BY_ANSWER, Metadata, age_metadata, describe_refusal
 from kvclient.methods.auth import AsyncAuthCalls
-from kvclient.methods.calls import R, T, ask_awaited
+from kvclient.methods.calls import R, T, ask_awaited, choose_limit_s
 from kvclient.methods.keys import AsyncKeyCalls
 from kvclient.methods.leases import AsyncLeaseCalls
 from kvclient.methods.maintenance import AsyncMaintenanceCalls
@@ -114,7 +114,7 @@ class AsyncClient(
     async def close(self) -> None:
         """Close all connections; calls and watches in flight fail with ``Unavailable``.
 
-        Leases that are kept alive end when their time is over.
+        Held locks and kept leases stay alive: their renewals connect again, as any new call does.
         """
         self.closed_count += 1
         self._enter_loop()
@@ -150,18 +150,18 @@ class AsyncClient(
     async def txn(
         self,
         *,
-        when: Sequence[m.Compare] = (),
-        then: Sequence[m.RequestOp] = (),
-        otherwise: Sequence[m.RequestOp] = (),
+        when: Iterable[m.Compare] = (),
+        then: Iterable[m.RequestOp] = (),
+        otherwise: Iterable[m.RequestOp] = (),
     ) -> TxnResult: ...
 
     async def txn(
         self,
         request: m.TxnRequest | None = None,
         *,
-        when: Sequence[m.Compare] = (),
-        then: Sequence[m.RequestOp] = (),
-        otherwise: Sequence[m.RequestOp] = (),
+        when: Iterable[m.Compare] = (),
+        then: Iterable[m.RequestOp] = (),
+        otherwise: Iterable[m.RequestOp] = (),
     ) -> m.TxnResponse | TxnResult:
         """Run a transaction; ``kvclient.transactions`` has the pieces.
 
@@ -256,6 +256,7 @@ class AsyncClient(
                         resumption.answered()
                         if answer is not None:
                             yield answer
+                            closed_count = self.closed_count  # asking again is a new call
                 finally:
                     connection.forget(stream)
             except CompactedError as error:
@@ -336,8 +337,7 @@ class AsyncClient(
             LoginError: the name or the password is wrong.
             Unavailable: no endpoint answered in time.
         """
-        limit_s = self.timeout_s if timeout_s is None else timeout_s
-        deadline_s = asyncio.get_running_loop().time() + limit_s
+        deadline_s = asyncio.get_running_loop().time() + choose_limit_s(timeout_s, self.timeout_s)
         body, age = encode(request), age_metadata(max_age_s)
         is_renewal = path == ENDED_BY_ANSWER
 

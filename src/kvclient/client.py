@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
 from functools import partial
 from types import TracebackType
@@ -119,18 +119,18 @@ class Client(KeyCalls, MemberCalls, AuthCalls, MaintenanceCalls, LeaseCalls, Ses
     def txn(
         self,
         *,
-        when: Sequence[m.Compare] = (),
-        then: Sequence[m.RequestOp] = (),
-        otherwise: Sequence[m.RequestOp] = (),
+        when: Iterable[m.Compare] = (),
+        then: Iterable[m.RequestOp] = (),
+        otherwise: Iterable[m.RequestOp] = (),
     ) -> TxnResult: ...
 
     def txn(
         self,
         request: m.TxnRequest | None = None,
         *,
-        when: Sequence[m.Compare] = (),
-        then: Sequence[m.RequestOp] = (),
-        otherwise: Sequence[m.RequestOp] = (),
+        when: Iterable[m.Compare] = (),
+        then: Iterable[m.RequestOp] = (),
+        otherwise: Iterable[m.RequestOp] = (),
     ) -> m.TxnResponse | TxnResult:
         """Run a transaction; ``kvclient.transactions`` has the pieces.
 

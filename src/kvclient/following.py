@@ -16,6 +16,7 @@ from etcdwire import messages as m
 from kvclient.coordination import forks
 from kvclient.coordination.shared_tasks import look_at
 from kvclient.entries import Change, changes_of
+from kvclient.methods.limited import AsyncLimitedCalls, LimitedCalls
 from kvclient.watches import Watch
 
 if TYPE_CHECKING:
@@ -108,11 +109,9 @@ class Changes:
         timeout_s: float | None,
     ) -> None:
         self._is_closed = False
-        limit_s = _limit_s(timeout_s)
-        self._until_s = time.monotonic() + limit_s
+        self._until_s = time.monotonic() + _limit_s(timeout_s)
         if not start_revision:
-            limit_s = min(client.timeout_s, limit_s)
-            now = client.call(_RANGE, where_now(key), m.RangeResponse, timeout_s=limit_s)
+            now = LimitedCalls(client, self._until_s).call(_RANGE, where_now(key), m.RangeResponse)
             start_revision = revision_after(now)
         self._client = client
         self._range = key, range_end
@@ -202,9 +201,9 @@ class _Reader:
     async def begin(self) -> None:
         """Find out where now is, unless it is known where to begin."""
         if not self.place.next_revision:
-            limit_s = min(self._client.timeout_s, self._limit_s)
-            request = where_now(self._range[0])
-            now = await self._client.call(_RANGE, request, m.RangeResponse, timeout_s=limit_s)
+            until_s = asyncio.get_running_loop().time() + self._limit_s
+            calls = AsyncLimitedCalls(self._client, until_s)
+            now = await calls.call(_RANGE, where_now(self._range[0]), m.RangeResponse)
             self.place = Place(revision_after(now))
 
     async def read(self) -> None:

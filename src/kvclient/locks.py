@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, ClassVar, Final, NoReturn
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from etcdwire import messages as m
 from kvclient.connections.failover import ROUND_PAUSE_S
@@ -33,6 +33,7 @@ from kvclient.coordination.recipes import (
     find_leader,
     find_predecessor,
     name_leader,
+    warn_still_held,
     write_guarded,
 )
 from kvclient.coordination.thread_turns import ThreadTurn
@@ -55,7 +56,7 @@ __all__ = [
 ]
 
 LOOK_S: Final = 1.0
-"""Whoever does not want to wait for others has to wait for the cluster to say whether there are any."""
+"""The cluster has at least so long for each answer, however little of the caller's time is left."""
 WATCH_S: Final = 5.0
 """So long a wait goes without a look at whether it is still worth waiting."""
 
@@ -87,20 +88,16 @@ class _Candidate:
         lease = self._lease
         return not self.fencing_token or lease is None or lease.is_lost
 
-    def __reduce__(self) -> NoReturn:
-        """Raises:
-        TypeError: always. What a copy leaves, its original would lose without a word.
-        """
-        raise TypeError("a place in a queue cannot be copied: make another one for the same name")
-
     def __del__(self) -> None:
-        """Nobody can release it any more: let the next one have it."""
-        lease = getattr(self, "_lease", None)  # it may not have come so far
-        if lease is not None:
-            lease.let_go()
-        client = getattr(self, "_client", None)
-        if client is not None:
-            client.close()
+        """A lock stays held without its object: ``if Lock(client, "job").acquire(): work()``."""
+        if hasattr(self, "fencing_token"):  # the constructor may have failed
+            self._client.close()
+            if not self.is_lost:
+                warn_still_held(self.key)
+
+    def disown(self) -> None:
+        """In a forked process: the parent keeps its place, and this process may take another."""
+        self._turn.reset()
 
     def _win(self, value: bytes | None, timeout_s: float | None) -> bool:
         """Wait for the first place; whatever ends the wait early also ends the candidacy.
@@ -109,7 +106,7 @@ class _Candidate:
         """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         left_count = self._left_count
-        was_held = is_kept = is_late = False
+        was_held = is_kept = False
         try:
             if not self._turn.is_own:
                 if not self._turn.take(timeout_s):
@@ -125,14 +122,12 @@ class _Candidate:
                 self._check_place(left_count)
                 self.fencing_token = revision
                 is_kept = revision > 0
-        except BaseException as error:
+        except BaseException:
             is_kept = was_held and self._left_count == left_count  # an error does not cost it
-            is_late = _is_late(error, deadline)
-            if is_kept or not is_late:
-                raise
+            raise
         finally:
             if not is_kept:
-                self._abandon(left_count, waits=not is_late)
+                self._abandon(left_count)
         return is_kept
 
     def _check_place(self, left_count: int) -> None:
@@ -148,12 +143,10 @@ class _Candidate:
         Raises:
             LockLostError: its lease ended meanwhile, or the place was given up.
         """
-        until_s = None if deadline is None else max(deadline, time.monotonic() + LOOK_S)
-        lease = self._take_lease(until_s, left_count)
-        calls = LimitedCalls(self._client, until_s)
+        lease = self._take_lease(_answer_due_s(deadline), left_count)
         try:
             steps = enter_queue(self._key_of(lease), value, lease.lease_id)
-            revision = take_steps(calls, steps)
+            revision = take_steps(LimitedCalls(self._client, _answer_due_s(deadline)), steps)
         except LockLostError:
             lease.lost.set()
             raise
@@ -166,7 +159,7 @@ class _Candidate:
             if is_first or is_over:
                 return revision if is_first else 0
             try:
-                is_first = self._is_first(calls, revision, deadline)
+                is_first = self._is_first(revision, deadline)
                 patience.answered()
             except (Unavailable, RequestError) as error:
                 may_go_on = (
@@ -195,8 +188,9 @@ class _Candidate:
     def _key_of(self, lease: KeptLease) -> bytes:
         return self._prefix + b"%x" % lease.lease_id
 
-    def _is_first(self, calls: LimitedCalls, revision: int, deadline: float | None) -> bool:
+    def _is_first(self, revision: int, deadline: float | None) -> bool:
         """Whether this candidate is the first; else wait a while for its predecessor to leave."""
+        calls = LimitedCalls(self._client, _answer_due_s(deadline))
         before = ask(calls, find_predecessor(self._prefix, self.key, revision))
         if before is None:
             return True
@@ -231,16 +225,13 @@ class _Candidate:
                 self._turn.end()  # only now may another thread use this object
         return True
 
-    def _abandon(self, left_count: int, *, waits: bool) -> None:
-        """Leave the queue, whatever ended the wait, without an error of its own.
-
-        ``waits``: until that is done, but only briefly; there is no use in it where nobody answers.
-        """
+    def _abandon(self, left_count: int) -> None:
+        """Leave the queue, whatever ended the wait, without an error of its own."""
         if not self._turn.is_own:
             return  # it was never taken, or another thread has ended it
         try:
             lease = self._lease
-            if lease is not None and waits and self._left_count == left_count:
+            if lease is not None and self._left_count == left_count:
                 lease.abandon()
             self._client.close()
         finally:
@@ -258,7 +249,7 @@ class _Candidate:
             lease.let_go()
 
     def guarded_txn(
-        self, operations: Sequence[m.RequestOp], guards: Sequence[m.Compare] = ()
+        self, operations: Iterable[m.RequestOp], guards: Iterable[m.Compare] = ()
     ) -> m.TxnResponse:
         """Write, but only while this lock is held: checked by the server in the same step.
 
@@ -276,9 +267,9 @@ class _Candidate:
             self._client.close()
 
 
-def _is_late(error: BaseException, deadline: float | None) -> bool:
-    """Whether nobody answered until the time was over: then the place was not to be had in time."""
-    return isinstance(error, Unavailable) and not error.is_permanent and _is_due(deadline)
+def _answer_due_s(deadline: float | None) -> float | None:
+    """Until when a call that begins now may take."""
+    return None if deadline is None else max(deadline, time.monotonic() + LOOK_S)
 
 
 def _is_due(deadline: float | None) -> bool:
@@ -311,22 +302,22 @@ class Lock(_Candidate):
         super().__init__(client, name, ttl_s)
 
     def acquire(self, timeout_s: float | None = None) -> bool:
-        """Wait for the lock; False when the time is over.
+        """Wait for the lock; False if somebody else still holds it when the time is over.
 
-        With 0 it only looks whether the lock is free; a cluster that does not answer is given a second.
+        With 0 it only looks whether the lock is free.
 
         Threads that share this object exclude each other like any other holders. The thread that
         holds the lock may acquire it again; one ``release`` is enough.
 
         Raises:
-            LockLostError: the lease ended while waiting, or somebody deleted the key.
-            KvClientError: the cluster does not answer; once it is in the queue, for up to ``ttl_s``.
+            LockLostError: the lease ended, the key was deleted, or another thread called ``release``.
+            Unavailable: no member answered in time; once it is in the queue, for up to ``ttl_s``.
         """
         return self._win(None, timeout_s)
 
     def release(self) -> None:
-        """Release the lock: the next in the queue gets it. Does nothing while nobody holds it."""
-        self._leave(lambda: self.fencing_token > 0)
+        """Release the lock, or end another thread's wait for it with ``LockLostError``."""
+        self._leave()
 
     def __enter__(self) -> Lock:  # noqa: PYI034 - Self needs Python 3.11
         was_held = self._turn.is_own

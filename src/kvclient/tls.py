@@ -125,15 +125,17 @@ def _reason(error: OSError) -> str:
     return str((isinstance(error, ssl.SSLError) and error.reason) or error)
 
 
-def choose_tls(tls: ClientTLS | None) -> ClientTLS:
+def choose_tls(tls: object) -> ClientTLS:
     """What a client was given, or no files.
 
     Raises:
         TypeError: it was given something else.
     """
-    if tls is not None and not isinstance(tls, ClientTLS):
+    if not tls:
+        return ClientTLS()
+    if not isinstance(tls, ClientTLS):
         raise TypeError(f'`tls` takes ClientTLS(ca_file="ca.pem"), not {tls!r}')
-    return tls or ClientTLS()
+    return tls
 
 
 def describe_tls_problem(error: ssl.SSLError) -> str:

@@ -6,7 +6,7 @@ The pieces are etcd's own messages, so they go wherever those are taken: into a 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import Any, Final, NoReturn
 
 from etcdwire import messages as m
@@ -138,7 +138,7 @@ def lease(key: Text) -> _Compared:
 
 
 def txn_request(
-    when: Sequence[m.Compare], then: Sequence[m.RequestOp], otherwise: Sequence[m.RequestOp]
+    when: Iterable[m.Compare], then: Iterable[m.RequestOp], otherwise: Iterable[m.RequestOp]
 ) -> m.TxnRequest:
     """What is sent.
 
@@ -148,20 +148,21 @@ def txn_request(
     for name, listed in (("when", when), ("then", then), ("otherwise", otherwise)):
         if isinstance(listed, m.Compare | m.RequestOp):
             raise TypeError(f"`{name}` takes a list: {name}=[...]")
-    for one in when:
+    request = m.TxnRequest(list(when), list(then), list(otherwise))
+    for one in request.compare:
         if not isinstance(one, m.Compare):
             raise TypeError(f'`when` takes comparisons like value("k") == "v", not {one!r}')
-    for operation in (*then, *otherwise):
+    for operation in (*request.success, *request.failure):
         if not isinstance(operation, m.RequestOp):
             raise TypeError(f'operations are made like put("k", "v"), not {operation!r}')
-    return m.TxnRequest(list(when), list(then), list(otherwise))
+    return request
 
 
 def ask_txn(
     request: m.TxnRequest | None,
-    when: Sequence[m.Compare],
-    then: Sequence[m.RequestOp],
-    otherwise: Sequence[m.RequestOp],
+    when: Iterable[m.Compare],
+    then: Iterable[m.RequestOp],
+    otherwise: Iterable[m.RequestOp],
 ) -> Question[m.TxnResponse | TxnResult]:
     """The call, for either way to say what is wanted.
 

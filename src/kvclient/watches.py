@@ -9,11 +9,12 @@ import contextlib
 import math
 import time
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, SupportsInt
 
 from etcdwire import messages as m
 from etcdwire.errors import Code
 from etcdwire.protobuf import decode, encode
+from kvclient.connections import resumption as policy
 from kvclient.connections.connection import Connection
 from kvclient.connections.login import is_ended
 from kvclient.connections.resumption import LoginEndedError, Resumption
@@ -30,6 +31,9 @@ NEEDS_LEADER: Final[Metadata] = ((b"hasleader", b"true"),)
 """A member that has lost its leader ends the stream, and we go on at another."""
 ALL_WATCHES: Final = -1
 """The watch that an answer to a request for progress names."""
+RESUME_PAUSE_S: Final = policy.PAUSE_S
+RESUME_PAUSE_MAX_S: Final = policy.PAUSE_MAX_S
+"""The released names."""
 
 
 class WatchCanceledError(RequestError):
@@ -70,14 +74,14 @@ class Cursor:
         self,
         key: Text,
         range_end: Text = b"",
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         *,
         prev_kv: bool = False,
         progress_notify: bool = False,
         is_exact: bool = False,
     ) -> None:
         """``is_exact``: who watches has the first revision already, and wants to compare it."""
-        if not isinstance(start_revision, int):
+        if start_revision and not isinstance(start_revision, SupportsInt):
             raise TypeError(f"`start_revision` takes a number, not {start_revision!r}")
         self._wanted = m.WatchCreateRequest(
             as_bytes(key),
@@ -86,7 +90,7 @@ class Cursor:
             progress_notify=progress_notify,
             fragment=prev_kv,  # then one revision may be as large as the whole store
         )
-        self.next_revision = start_revision
+        self.next_revision = int(start_revision or 0)
         """The first that was not shown; 0 until it is known what "from now on" means."""
         self._fragments: list[m.Event] = []
         self._is_exact = is_exact
@@ -198,7 +202,7 @@ class Watch:
         client: Client,
         key: Text,
         range_end: Text = b"",
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         *,
         prev_kv: bool = False,
         progress_notify: bool = False,

@@ -13,6 +13,8 @@ ASK_COMPLETION: Final = "__complete"
 Commands = argparse._SubParsersAction  # noqa: SLF001 - argparse has no public name for it
 # All our texts are English. Each parser would look through the disk for translations of three others.
 argparse._ = str  # type: ignore[attr-defined]
+_NEWER: Final = frozenset({"audit", "replay", "revert", "standby", "top", "usage"})
+"""These take no abbreviation from an older command: ``au`` still means ``auth``."""
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
@@ -154,6 +156,7 @@ def _find_command(
                 at += 1
             continue
         found = [name for name in commands if name.startswith(word)] if allow_prefixes else []
+        found = [name for name in found if name not in _NEWER] or found
         name = found[0] if len(found) == 1 and word else word
         if name in commands:
             path.append(name)

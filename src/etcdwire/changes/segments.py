@@ -29,6 +29,8 @@ from etcdwire import limits
 from etcdwire.changes.rows import Row, change_of, decode_rows, encode_rows, revision_of
 from etcdwire.data_classes import frozen
 
+BLOCK_BYTES: Final = limits.BLOCK_BYTES
+"""The released name."""
 FORMAT: Final = 1
 LINK_VERSION: Final = b"\x01"
 BLOCK_BYTES_MAX: Final = (1 << 30) + (1 << 22)

@@ -13,6 +13,9 @@ from typing import Final
 
 from etcdwire import limits
 
+CACHED_BLOCKS_MAX: Final = limits.CACHED_BLOCKS_MAX
+CACHED_STRINGS_MAX: Final = limits.CACHED_STRINGS_MAX
+"""The released names."""
 Header = tuple[bytes, bytes]
 Headers = tuple[Header, ...]
 

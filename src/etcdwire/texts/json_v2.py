@@ -123,6 +123,8 @@ def _halves(node: NodeView) -> tuple[list[str], list[str]]:
     return parts, [f'"{name}":{index}' for name, index in indices if index]
 
 
+TEXTS_MAX: Final = limits.TEXTS_MAX
+"""The released name."""
 TEXT_BYTES_MAX: Final = 1024
 """Of those that are kept: four megabytes together."""
 
@@ -154,6 +156,11 @@ class NodeTexts:
         if previous is None:
             return b'{"action":"%b","node":%b}\n' % (name, text)
         return b'{"action":"%b","node":%b,"prevNode":%b}\n' % (name, text, self.encode(previous))
+
+
+def encode_event(action: str, node: NodeView, previous: NodeView | None) -> bytes:
+    """``NodeTexts.encode_event`` without a cache."""
+    return NodeTexts().encode_event(action, node, previous)
 
 
 def encode_error(number: int, message: str, cause: str, index: int) -> bytes:

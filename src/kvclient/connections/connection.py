@@ -21,6 +21,7 @@ from kvclient.connections.endpoints import at_any_place, connect, parse_endpoint
 from kvclient.connections.places import Place, PlaceOrder
 from kvclient.coordination import forks
 from kvclient.errors import KvClientError, Unavailable
+from kvclient.methods import answers
 from kvclient.methods.answers import (
     ENDED_BY_ANSWER,
     NO_MORE_CALLS,
@@ -33,6 +34,9 @@ from kvclient.methods.answers import (
 )
 from kvclient.tls import SETTINGS, ClientTLS, describe_tls_problem, is_permanent_tls_problem
 
+USER_AGENT: Final = answers.USER_AGENT
+is_lasting_tls_problem = is_permanent_tls_problem
+"""The released names."""
 __all__ = ["ClientTLS", "Connection", "Metadata", "request_headers"]
 
 READ_BYTES = 256 << 10

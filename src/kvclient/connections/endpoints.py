@@ -13,7 +13,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from etcdwire.data_classes import frozen
 from kvclient.connections.places import Place, PlaceOrder
@@ -243,12 +243,3 @@ def probe_when_silent(raw: socket.socket, every_s: int, probes_max: int | None =
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, every_s)
         if probes_max is not None:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, probes_max)
-
-
-def __getattr__(name: str) -> Any:
-    """``HttpConnection`` and ``ask_health``, which were here: most programs never load HTTP/1.1."""
-    if name not in ("HttpConnection", "ask_health"):
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from kvclient.connections import http_pages  # noqa: PLC0415 - it imports this module
-
-    return getattr(http_pages, name)

@@ -20,7 +20,7 @@ import contextlib
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, SupportsFloat
 
 from etcdwire.data_classes import frozen
 from kvclient.connections.places import PlaceOrder
@@ -40,11 +40,11 @@ def check_limit(timeout_s: float) -> float:
         TypeError: it is no number.
         ValueError: it is "not a number".
     """
-    if not isinstance(timeout_s, int | float):
+    if not isinstance(timeout_s, SupportsFloat):
         raise TypeError(f"`timeout_s` takes a number of seconds, not {timeout_s!r}")
     if math.isnan(timeout_s):
         raise ValueError(f"`timeout_s` takes a number of seconds, not {timeout_s!r}")
-    return min(timeout_s, LIMIT_MAX_S)
+    return min(float(timeout_s), LIMIT_MAX_S)
 
 
 class Preference:
@@ -116,9 +116,9 @@ class Ask:
     endpoint: str
     share_s: float
     """It has so long to take the connection."""
-    begin_s: float
+    begin_s: float = math.inf
     """It has so long to begin with its answer."""
-    left_s: float
+    left_s: float = math.inf
     """It has so long for all of it."""
 
     def connected(self, took_s: float) -> Ask:

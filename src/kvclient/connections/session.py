@@ -20,7 +20,7 @@ from kvclient.connections.login import Password
 from kvclient.connections.shared_login import SharedLogin
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.answers import ENDED_BY_ANSWER, Metadata, age_metadata
-from kvclient.methods.calls import Calls, R, T
+from kvclient.methods.calls import Calls, R, T, choose_limit_s
 from kvclient.tls import ClientTLS, CurrentContext, choose_tls
 
 HEAD_START_S: Final = 0.1
@@ -204,7 +204,7 @@ class Session(Calls):
             LoginError: the name or the password is wrong.
             Unavailable: no endpoint answered in time.
         """
-        deadline_s = time.monotonic() + (self._timeout_s if timeout_s is None else timeout_s)
+        deadline_s = time.monotonic() + choose_limit_s(timeout_s, self._timeout_s)
         body, age = encode(request), age_metadata(max_age_s)
 
         def attempt(metadata: Metadata) -> bytes:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
-from kvclient.coordination import forks
+from kvclient.coordination import forks, renewal
 from kvclient.coordination.clocks import lease_time_s
 from kvclient.coordination.exits import at_end, sure
 from kvclient.coordination.flags import Flag
@@ -23,6 +23,8 @@ from kvclient.methods.limited import LimitedCalls
 if TYPE_CHECKING:
     from kvclient.client import Client
 
+RETRY_S: Final = renewal.RETRY_S
+"""The released name."""
 ABANDON_S: Final = 1.0
 """How long a caller that has failed or was interrupted waits until its lease is revoked."""
 

@@ -6,7 +6,8 @@ A candidate's key is ``name/lease id``, and the one that was created first holds
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+import warnings
+from collections.abc import Iterable
 
 from etcdwire import messages as m
 from etcdwire.data_classes import frozen, immutable
@@ -39,6 +40,12 @@ class Predecessor:
     key: bytes
     next_revision: int
     """A watch of the key from there on misses nothing."""
+
+
+def warn_still_held(key: bytes) -> None:
+    """A program has dropped the only object that could release a lock or resign."""
+    text = f"{key!r} was never released: it stays held until the program ends"
+    warnings.warn(text, ResourceWarning, stacklevel=3)
 
 
 def enter_queue(key: bytes, value: bytes | None, lease_id: int) -> Steps[int]:
@@ -213,8 +220,8 @@ class Succession:
 def write_guarded(
     key: bytes,
     fencing_token: int,
-    operations: Sequence[m.RequestOp],
-    guards: Sequence[m.Compare],
+    operations: Iterable[m.RequestOp],
+    guards: Iterable[m.Compare],
 ) -> Question[m.TxnResponse]:
     """Write while a candidate's key is the one that was made at ``fencing_token``.
 

@@ -29,6 +29,10 @@ class ThreadTurn:
         self.taken: object = None
         """Another object each time that it is taken; None while it is free."""
 
+    def reset(self) -> None:
+        """Make it free, whoever holds it."""
+        self._lock, self._holder, self.taken = ProcessLock(), None, None
+
     def take(self, timeout_s: float | None) -> bool:
         """Wait for it; False when the time is over."""
         if self.is_own:

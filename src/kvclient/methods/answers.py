@@ -6,7 +6,7 @@ import math
 import socket
 from typing import Final, NoReturn
 
-from etcdwire.errors import Code, find_code
+from etcdwire.errors import NOT_SUPPORTED_FOR_LEARNER, Code, find_code
 from etcdwire.http import grpc
 from etcdwire.http.frames import REFUSED_STREAM
 from etcdwire.http.http2_client import ClientStream
@@ -15,7 +15,7 @@ from kvclient.errors import RETRYABLE_CODES, RequestError, Unavailable
 USER_AGENT: Final = b"kvclient/0.1"
 _DROPPED: Final = "raft proposal dropped"
 """What etcd says of a write that it did not take while leadership changes; there is no code for it."""
-_LEARNER: Final = "etcdserver: rpc not supported for learner"
+_LEARNER: Final = NOT_SUPPORTED_FOR_LEARNER.message
 """Of etcd, from 3.6 on with a code that says that another endpoint would do no better."""
 _STOPPED: Final = "raft: stopped"
 """What etcd says, without a code for it either, when its member was removed during a call."""

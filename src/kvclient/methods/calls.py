@@ -10,6 +10,7 @@ import inspect
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Generator
+from contextvars import ContextVar
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
 from etcdwire.data_classes import frozen
@@ -19,6 +20,9 @@ from kvclient.methods.misuse import explain
 
 MISUSES: Final = (AttributeError, KeyError, TypeError, ValueError)
 """What arguments of a wrong type lead to, here or when they are encoded."""
+
+call_limit_s: Final[ContextVar[float | None]] = ContextVar("kvclient_call_limit_s", default=None)
+"""Replaces the client's time limit. It is no argument: an override of ``call`` would drop it."""
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
@@ -39,6 +43,12 @@ class Question(Generic[T]):
     """The only one to ask; None for any."""
     max_age_s: float | None = None
     """How old the answer may be; None for as new as can be."""
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """Keyword arguments for ``call``; an override in a subclass may not know ``max_age_s``."""
+        age = {} if self.max_age_s is None else {"max_age_s": self.max_age_s}
+        return {"is_write": self.is_write, "endpoint": self.endpoint, **age}
 
 
 Steps = Generator[Question[Any], Any, T]
@@ -79,28 +89,22 @@ class AsyncCalls(ABC):
         """Any unary call; see ``async_client.AsyncClient.call``."""
 
 
+def choose_limit_s(given_s: float | None, usual_s: float) -> float:
+    """The time limit of one call: its argument, else ``call_limit_s``, else the client's."""
+    limit_s = call_limit_s.get() if given_s is None else given_s
+    return usual_s if limit_s is None else limit_s
+
+
 def ask(client: Calls, question: Question[T]) -> T:
     """Make one call."""
-    answer = client.call(
-        question.path,
-        question.request,
-        question.response,
-        is_write=question.is_write,
-        endpoint=question.endpoint,
-        max_age_s=question.max_age_s,
-    )
+    answer = client.call(question.path, question.request, question.response, **question.options)
     return question.read(answer)
 
 
 async def ask_awaited(client: AsyncCalls, question: Question[T]) -> T:
     """Make one call, for asyncio."""
     answer = await client.call(
-        question.path,
-        question.request,
-        question.response,
-        is_write=question.is_write,
-        endpoint=question.endpoint,
-        max_age_s=question.max_age_s,
+        question.path, question.request, question.response, **question.options
     )
     return question.read(answer)
 

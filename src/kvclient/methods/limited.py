@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from typing import TYPE_CHECKING
 
 from etcdwire.protobuf import Message
-from kvclient.methods.calls import AsyncCalls, Calls, R
+from kvclient.methods.calls import AsyncCalls, Calls, Question, R, ask, ask_awaited, call_limit_s
 
 if TYPE_CHECKING:
     from kvclient.async_client import AsyncClient
@@ -38,15 +39,14 @@ class LimitedCalls(Calls):
         limit_s = self._client.timeout_s
         if self._until_s is not None:
             limit_s = max(min(limit_s, self._until_s - time.monotonic()), 0)
-        return self._client.call(
-            path,
-            request,
-            response,
-            is_write=is_write,
-            endpoint=endpoint,
-            timeout_s=limit_s,
-            max_age_s=max_age_s,
+        question: Question[R] = Question(
+            path, request, response, _same, is_write, endpoint, max_age_s
         )
+        token = call_limit_s.set(limit_s)
+        try:
+            return ask(self._client, question)
+        finally:
+            call_limit_s.reset(token)
 
 
 class AsyncLimitedCalls(AsyncCalls):
@@ -68,13 +68,17 @@ class AsyncLimitedCalls(AsyncCalls):
     ) -> R:
         """See ``AsyncClient.call``."""
         left_s = max(self._until_s - asyncio.get_running_loop().time(), 0)
-        limit_s = min(self._client.timeout_s, left_s)
-        return await self._client.call(
-            path,
-            request,
-            response,
-            is_write=is_write,
-            endpoint=endpoint,
-            timeout_s=limit_s,
-            max_age_s=max_age_s,
+        question: Question[R] = Question(
+            path, request, response, _same, is_write, endpoint, max_age_s
         )
+        token = call_limit_s.set(min(self._client.timeout_s, left_s))
+        try:
+            return await ask_awaited(self._client, question)
+        finally:
+            # The garbage collector closes an abandoned coroutine in another context.
+            with contextlib.suppress(ValueError):
+                call_limit_s.reset(token)
+
+
+def _same(answer: R) -> R:
+    return answer

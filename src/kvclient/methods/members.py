@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import Final
 
 from etcdwire import messages as m
@@ -62,7 +62,7 @@ def _read_members(answer: m.MemberListResponse | _Changed) -> tuple[Member, ...]
     return tuple(_member(row) for row in answer.members)
 
 
-def _listed(urls: str | Sequence[str]) -> list[str]:
+def _listed(urls: str | Iterable[str]) -> list[str]:
     return [urls] if isinstance(urls, str) else list(urls)
 
 
@@ -102,7 +102,7 @@ def _member_list(*, linearizable: bool = True) -> Question[tuple[Member, ...]]:
     return Question(path, m.MemberListRequest(linearizable), m.MemberListResponse, _read_members)
 
 
-def _member_add(peer_urls: str | Sequence[str], *, is_learner: bool = True) -> Question[Member]:
+def _member_add(peer_urls: str | Iterable[str], *, is_learner: bool = True) -> Question[Member]:
     """Add a member; start it afterwards.
 
     Example: ``client.member_add(["http://10.0.0.4:2380"])``
@@ -136,7 +136,7 @@ def _member_remove(member_id: int) -> Question[tuple[Member, ...]]:
     return Question(path, request, m.MemberRemoveResponse, _read_members, is_write=True)
 
 
-def _member_update(member_id: int, peer_urls: str | Sequence[str]) -> Question[tuple[Member, ...]]:
+def _member_update(member_id: int, peer_urls: str | Iterable[str]) -> Question[tuple[Member, ...]]:
     """Replace a member's peer URLs.
 
     Example: ``client.member_update(member.member_id, ["http://10.0.0.5:2380"])``

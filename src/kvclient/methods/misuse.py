@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import types
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
 _SECRET: Final = ("password", "value")
@@ -34,8 +34,8 @@ def _fits(value: object, hint: Any) -> bool:
         return any(_fits(value, one) for one in get_args(hint))
     if origin is Literal:
         return value in get_args(hint)
-    if origin is Sequence:  # a text is one of texts, but nobody means its letters
-        return isinstance(value, Sequence) and not isinstance(value, str | bytes)
+    if origin is Iterable:  # a text is one of texts, but nobody means its letters
+        return isinstance(value, Iterable) and not isinstance(value, str | bytes)
     if origin is not None:
         return isinstance(value, origin)
     if hint is float:
@@ -48,6 +48,6 @@ def _describe(hint: Any) -> str:
         return " or ".join(_describe(one) for one in get_args(hint))
     if get_origin(hint) is Literal:
         return " or ".join(map(repr, get_args(hint)))
-    if get_origin(hint) is Sequence:
+    if get_origin(hint) is Iterable:
         return f"a list of {_describe(get_args(hint)[0])}"
     return "None" if hint is types.NoneType else getattr(hint, "__name__", str(hint))

@@ -11,7 +11,7 @@ RELEASED = {
         hpack http1 http2 http2_client http2_head json_v2 json_v3 key_ranges messages messages_auth
         messages_lock messages_samples messages_standby messages_usage protobuf revision_times
         saved_text usual_txn websocket""",
-    "kvclient": """aio aio_connection aio_locks answers async_client auth_calls calls changes client connection endpoints errors failover forks http_pages idle_connections kept_lease key_calls lease_calls locks login maintenance_calls member_calls text thread_turns time_limits tls transactions waiting_line watches""",
+    "kvclient": """aio aio_connection aio_locks answers async_client auth_calls calls changes client connection errors failover forks http_pages idle_connections kept_lease key_calls lease_calls locks login maintenance_calls member_calls text thread_turns time_limits tls transactions waiting_line watches""",
 }
 
 

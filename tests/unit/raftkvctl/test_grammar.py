@@ -79,6 +79,10 @@ def parser() -> grammar.Parser:
         ("get k --sort-by version", "get", {"sort_by": "version"}),
         ("compact 5", "compaction", {"revision": 5}),
         ("mem l", "member", {"member_command": "list"}),
+        ("au status", "auth", {}),
+        ("r list", "role", {}),
+        ("us list", "user", {}),
+        ("s re f", "snapshot", {"snapshot_command": "restore"}),
         ("snap sa f", "snapshot", {"snapshot_command": "save"}),
     ],
 )
