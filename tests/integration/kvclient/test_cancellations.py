@@ -11,7 +11,7 @@ from etcdwire.http.http2_client import ClientSession
 from kvclient import AsyncClient, AsyncKeptLease
 from tests.kit.servers import Cluster
 
-pytestmark = pytest.mark.parametrize("turns", range(12))
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("turns", range(12))]
 """Of the event loop, from the arrival of an answer until well after it was handed on."""
 
 

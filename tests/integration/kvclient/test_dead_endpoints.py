@@ -176,6 +176,7 @@ def test_each_call_ends_in_time(cluster: RelayedCluster, fault: str) -> None:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.long
 def test_what_lasts_goes_on(cluster: RelayedCluster, fault: str) -> None:
     with one_bad(cluster, fault) as endpoints:
         with Client(endpoints[1:]) as client:
@@ -195,6 +196,7 @@ def test_what_lasts_goes_on(cluster: RelayedCluster, fault: str) -> None:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.long
 def test_the_same_for_asyncio(cluster: RelayedCluster, fault: str) -> None:
     async def ask(endpoints: list[str], *, is_write: bool) -> None:
         async with AsyncClient(endpoints) as client:
@@ -250,6 +252,7 @@ def test_calls_at_once_to_a_black_hole_end_together() -> None:
 
 
 @pytest.mark.parametrize("dead", [black_hole, frozen, forsaken])
+@pytest.mark.long
 def test_a_host_with_a_dead_address_is_reached_at_another(
     cluster: RelayedCluster,
     monkeypatch: pytest.MonkeyPatch,
@@ -299,6 +302,7 @@ def test_an_answer_to_health_in_drops_ends_with_the_time_limit() -> None:
     assert was_left.is_set()
 
 
+@pytest.mark.long
 def test_a_watch_leaves_a_server_that_freezes(cluster: RelayedCluster) -> None:
     with Client(cluster.endpoints) as client:
         start = client.put(b"freezing", b"0")
@@ -367,6 +371,7 @@ def test_a_grant_that_was_carried_out_unseen_is_ours(
         client.lease_revoke(lease_id)
 
 
+@pytest.mark.long
 def test_a_hurried_watch_does_not_make_a_dead_endpoint_the_preferred_one() -> None:
     """The last moments of a wait for a lock are too short to reach even a sound member."""
     with frozen() as slow, black_hole() as dead, Client([slow, dead]) as client:

@@ -13,6 +13,8 @@ from kvclient.watches import ALL_WATCHES
 from raftkvctl.past.live_history import read_changes
 from tests.kit.strict_server import Line, StrictServer
 
+pytestmark = pytest.mark.long
+
 HEADER = m.ResponseHeader(revision=9)
 
 

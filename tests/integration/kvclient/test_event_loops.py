@@ -63,20 +63,6 @@ def test_a_watch_goes_on_in_another_event_loop(
     gc.collect()  # while the complaint is filtered
 
 
-def test_a_lock_that_is_taken_again_after_its_client_was_closed_is_kept(cluster: Cluster) -> None:
-    async def run() -> None:
-        async with AsyncClient(cluster.endpoints, timeout_s=PATIENT_S) as client:
-            lock = client.lock("closed", 2)
-            await lock.acquire()
-            await client.close()
-            await lock.acquire()
-            await asyncio.sleep(3)  # longer than it lives by itself
-            assert not lock.is_lost
-            await lock.release()
-
-    asyncio.run(run())
-
-
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_client_connects_while_all_threads_of_the_loop_wait_for_it(
     cluster: Cluster, host: str

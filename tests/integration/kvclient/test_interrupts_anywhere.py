@@ -17,7 +17,7 @@ from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
 # Who is interrupted while a socket is made or handed over leaves it to the garbage collector.
-pytestmark = pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")]
 
 
 @pytest.fixture(autouse=True)
@@ -58,6 +58,7 @@ def test_a_lock_goes_to_the_next_one(client: Client, way: str) -> None:
             if way == "acquire":
                 lock.release()
             assert another.submit(visit).result(), f"moment {number}"
+    lock.close()
     assert number > 20
 
 
@@ -71,6 +72,7 @@ def test_a_release_leaves_the_lock_free(client: Client) -> None:
         lock.release()  # if it had not begun
         wait_for(lambda: not client.get_prefix("released/"), PATIENT_S, f"moment {number}")
         lock.acquire()
+    lock.close()
     assert number > 20
 
 

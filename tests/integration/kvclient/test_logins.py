@@ -70,6 +70,7 @@ def end_tokens(cluster: Cluster) -> None:
 
 
 @both
+@pytest.mark.long
 def test_calls_at_once_share_a_login(cluster: Cluster, auth: None, kind: str) -> None:
     logins = Logins()
 

@@ -38,6 +38,7 @@ def test_a_client_reads_a_new_authority(tmp_path: Path, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", CLIENTS)
+@pytest.mark.long
 def test_a_write_goes_on_to_a_member_that_accepts_our_certificate(
     tmp_path: Path, kind: str
 ) -> None:

@@ -11,6 +11,8 @@ from kvclient import Watch
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 
+pytestmark = pytest.mark.long
+
 WRITES = 1000
 
 

@@ -76,6 +76,7 @@ def name_all(monkeypatch: pytest.MonkeyPatch, *servers: StrictServer) -> str:
 
 @pytest.mark.parametrize("says_so", [True, False])
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+@pytest.mark.long
 def test_a_member_that_is_cut_off_is_left_for_another_of_its_name(
     kind: str, monkeypatch: pytest.MonkeyPatch, *, says_so: bool
 ) -> None:
@@ -145,6 +146,7 @@ def test_keep_alive_does_not_wait_for_a_silent_first_endpoint() -> None:
         assert run_program(*KEEP_ALIVE, urls, "--once", "--command-timeout=1h") == 0
 
 
+@pytest.mark.long
 def test_keep_alive_renews_while_nobody_reads_its_output() -> None:
     unread, pipe = os.pipe()
     os.write(pipe, bytes(fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)))
@@ -164,6 +166,7 @@ def test_keep_alive_renews_while_nobody_reads_its_output() -> None:
 
 
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
+@pytest.mark.long
 def test_a_new_login_begins_where_the_token_was_refused(kind: str) -> None:
     """At etcd a token expires at each member that does not see it, so a failover needs a login."""
     unanswered: list[bytes] = []
@@ -226,6 +229,7 @@ def test_a_renewal_does_not_wait_behind_other_calls() -> None:
 
 
 @pytest.mark.parametrize("needs_login", [False, True])
+@pytest.mark.long
 def test_a_renewal_does_not_wait_behind_a_watch(*, needs_login: bool) -> None:
     """The watch catches up over a slow link: no other answer gets through on its connection."""
     renewer = Renewer(0)
@@ -264,6 +268,7 @@ def test_a_renewal_does_not_wait_behind_a_watch(*, needs_login: bool) -> None:
 
 
 @pytest.mark.parametrize("kind", CLIENTS)
+@pytest.mark.long
 def test_a_renewal_does_not_wait_for_the_login_of_another_call(kind: str) -> None:
     """A member that is cut off refuses a token whose time is over, and cannot give a new one."""
     renewer = Renewer(0)

@@ -15,6 +15,8 @@ from tests.kit.engines import engine
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 ROOT = {"username": "root", "password": "secret"}
 TRIES = 4
 LIMIT_S = 2

@@ -18,6 +18,8 @@ from tests.kit.client_link import ClientLink
 from tests.kit.servers import Cluster
 from tests.kit.waiting import PATIENCE
 
+pytestmark = pytest.mark.long
+
 THREADS = 8
 
 

@@ -17,7 +17,7 @@ THREADS = 12
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster("raftkv", tmp_path_factory.mktemp("threads"), 3) as made:
+    with Cluster("raftkv", tmp_path_factory.mktemp("threads")) as made:
         yield made
 
 

@@ -60,6 +60,7 @@ def trouble(cluster: Cluster) -> Iterator[None]:
 
 @pytest.mark.parametrize("kind", CLIENTS)
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
+@pytest.mark.long
 def test_beside_failures(
     cluster: Cluster, trouble: None, story: Callable[[Any], Any], kind: str
 ) -> None:

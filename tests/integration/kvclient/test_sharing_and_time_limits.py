@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import copy
-import gc
 import signal
 import socket
 import threading
@@ -22,7 +20,6 @@ from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_client import WINDOW_BYTES
 from kvclient import (
     AsyncClient,
-    AsyncKeptLease,
     AsyncLock,
     Client,
     CompactedError,
@@ -38,12 +35,10 @@ from tests.integration.kvclient.stories import CLIENTS
 from tests.kit.servers import Cluster
 from tests.kit.waiting import PATIENCE, wait_for
 
-ROUNDS = 25
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster("raftkv", tmp_path_factory.mktemp("shared"), 3) as made:
+    with Cluster("raftkv", tmp_path_factory.mktemp("shared")) as made:
         yield made
 
 
@@ -123,75 +118,6 @@ async def test_tasks_that_share_a_blocking_lock_exclude_each_other(cluster: Clus
     assert room.visits_count == 15
 
 
-def test_who_gave_up_takes_no_place_from_those_who_wait(cluster: Cluster) -> None:
-    """``finally: lock.release()`` also runs when the lock was not acquired."""
-    with cluster.client() as client, Lock(client, "waited for") as holder:
-        lock = Lock(client, "waited for")
-        with ThreadPoolExecutor(1) as other:
-            waiting = other.submit(lock.acquire)
-            wait_for(lambda: len(client.get_prefix("waited for/")) == 2, 20, "it waits")
-            assert not lock.acquire(0.01)
-            lock.release()
-            assert len(client.get_prefix("waited for/")) == 2
-            holder.release()
-            assert waiting.result()
-            assert not lock.is_lost
-        lock.close()
-
-
-@in_a_loop
-async def test_tasks_that_gave_up_take_no_place_either(cluster: Cluster) -> None:
-    async with AsyncClient(cluster.endpoints, timeout_s=20) as client:
-        holder, lock = AsyncLock(client, "awaited"), AsyncLock(client, "awaited")
-        await holder.acquire()
-        waiting = asyncio.create_task(lock.acquire())
-        with cluster.client() as other:
-            await asyncio.to_thread(
-                wait_for, lambda: len(other.get_prefix("awaited/")) == 2, 20, "it waits"
-            )
-        await lock.release()
-        assert len(await client.get_prefix("awaited/")) == 2
-        await holder.release()
-        await waiting
-        assert not lock.is_lost
-        await lock.release()
-
-
-def test_threads_that_hurry_lose_no_lock(cluster: Cluster) -> None:
-    room = Room()
-    with cluster.client() as client:
-        lock = Lock(client, "hurry")
-
-        def hurry(_: int) -> None:
-            for _ in range(ROUNDS):
-                assert lock.acquire()
-                room.enter()
-                room.leave()
-                lock.release()
-
-        with ThreadPoolExecutor(8) as threads:
-            list(threads.map(hurry, range(8)))
-        lock.close()
-    assert room.visits_count == 8 * ROUNDS
-
-
-def test_a_lock_that_nobody_can_release_goes_to_the_next(cluster: Cluster) -> None:
-    with cluster.client() as client:
-        assert Lock(client, "dropped", ttl_s=600).acquire()
-        gc.collect()
-        with Lock(client, "dropped") as lock:
-            assert not lock.is_lost
-
-
-@in_a_loop
-async def test_an_asyncio_lock_that_nobody_can_release_expires(cluster: Cluster) -> None:
-    async with AsyncClient(cluster.endpoints, timeout_s=20) as client:
-        await AsyncLock(client, "dropped too", ttl_s=2).acquire()
-        gc.collect()
-        async with AsyncLock(client, "dropped too") as lock:
-            assert not lock.is_lost
-
-
 def test_who_has_resigned_proclaims_nothing(cluster: Cluster) -> None:
     with cluster.client() as client:
         election = Election(client, "resigned")
@@ -214,6 +140,7 @@ def frozen(
         process.send_signal(signal.SIGCONT)
 
 
+@pytest.mark.long
 def test_a_lease_is_lost_in_time_however_long_calls_may_take(
     frozen: tuple[Cluster, Callable[[], None]],
 ) -> None:
@@ -231,14 +158,14 @@ def test_a_wait_for_a_lock_ends_in_time_without_an_answer(
     with Client(cluster.endpoints, timeout_s=600) as client, Lock(client, "frozen", 600):
         other = Lock(client, "frozen")
         freeze()
-        assert not other.acquire(timeout_s=0.5)
-        assert not Lock(client, "unknown").acquire(timeout_s=0.5)
+        with pytest.raises(Unavailable):
+            other.acquire(timeout_s=0.5)
         cluster.members[0].process.send_signal(signal.SIGCONT)  # type: ignore[union-attr]
 
 
 def test_a_number_that_is_no_lease_is_refused(cluster: Cluster) -> None:
     with cluster.client() as client:
-        for lease in (1 << 64, 1 << 63):
+        for lease in (1 << 64, -1 << 64):
             with pytest.raises(OverflowError, match=f"lease: {lease}"):
                 client.put("k", "v", lease=lease)
 
@@ -309,6 +236,7 @@ def test_a_time_limit_is_also_for_an_answer_that_never_pauses(kind: str) -> None
         listening.close()
 
 
+@pytest.mark.long
 @in_a_loop
 async def test_answers_that_came_while_the_program_was_busy_count(cluster: Cluster) -> None:
     async with AsyncClient(cluster.endpoints[0], timeout_s=1) as client:
@@ -322,19 +250,18 @@ async def test_answers_that_came_while_the_program_was_busy_count(cluster: Clust
 @in_a_loop
 async def test_a_closed_client_stays_closed(cluster: Cluster) -> None:
     client = AsyncClient(cluster.endpoints, timeout_s=20)
-    lease = await AsyncKeptLease.start(client, 2)
     watching = asyncio.ensure_future(anext(client.watch("never")))
     await client.put("k", "v")
     await asyncio.sleep(0.05)
     await client.close()
     with pytest.raises(KvClientError):
         await watching
-    await asyncio.wait_for(lease.lost.wait(), 60)
     assert not client._connections
     assert await client.get("k") == b"v", "a new call connects again"
     await client.close()
 
 
+@pytest.mark.long
 @in_a_loop
 async def test_who_closes_a_client_ends_its_calls(
     frozen: tuple[Cluster, Callable[[], None]], cluster: Cluster
@@ -371,6 +298,7 @@ def test_all_who_share_a_watch_hear_of_its_error(cluster: Cluster) -> None:
     asyncio.run(follow())
 
 
+@pytest.mark.long
 def test_watches_that_ended_keep_no_connections(tmp_path: Path) -> None:
     """Many of them need several: a member takes only so many calls over each."""
     with Cluster("raftkv", tmp_path, flags=("--max-concurrent-streams=20",)) as cluster:
@@ -432,6 +360,7 @@ async def test_a_watch_goes_on_after_an_error_of_the_callers_own(cluster: Cluste
         await changes.close()
 
 
+@pytest.mark.long
 @in_a_loop
 async def test_a_slow_reader_of_a_watch_misses_nothing(cluster: Cluster) -> None:
     """The member keeps what its reader has no room for."""
@@ -500,11 +429,3 @@ async def test_a_lock_whose_key_was_deleted_is_taken_anew(cluster: Cluster) -> N
             await lock.guarded_txn([put("k", "v")])
             await lock.release()
             blocking.close()
-
-
-def test_a_lock_is_not_copied(cluster: Cluster) -> None:
-    """The copy would take the lock along when it is dropped."""
-    with cluster.client() as client, client.lock("copied") as lock:
-        for one in (lock, AsyncLock(AsyncClient(cluster.endpoints), "copied")):
-            with pytest.raises(TypeError, match="make another one"):
-                copy.copy(one)

@@ -241,6 +241,7 @@ def test_leaders_are_elected_and_observed(cluster: TlsCluster) -> None:
     asyncio.run(story())
 
 
+@pytest.mark.long
 def test_a_kept_lease_outlives_its_time_and_a_kill(cluster: TlsCluster) -> None:
     async def story() -> None:
         async with connect(cluster) as client:

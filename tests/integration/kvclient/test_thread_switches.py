@@ -15,6 +15,8 @@ from kvclient import Lock, LockLostError
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 VISITORS = 6
 VISITS = 150
 VISIT_S = 0.002

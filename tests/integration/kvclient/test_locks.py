@@ -113,6 +113,7 @@ def test_tasks_that_released_early_do_not_either(cluster: Cluster) -> None:
 
 # asyncio complains, as it should, of a loop that ended with a connection open.
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
+@pytest.mark.long
 def test_a_lock_goes_on_in_another_event_loop(cluster: Cluster) -> None:
     """One ``asyncio.run`` after the other, as in scripts and tests."""
     client = AsyncClient(cluster.endpoints, timeout_s=PATIENT_S)
@@ -186,6 +187,7 @@ def test_a_look_without_waiting_takes_a_free_lock(cluster: Cluster) -> None:
         other.release()
 
 
+@pytest.mark.long
 def test_who_waited_briefly_has_the_usual_time_afterwards(cluster: Cluster) -> None:
     """A freeze that is longer than the wait was costs neither the lock nor its release."""
     process = cluster.members[0].process
@@ -218,6 +220,7 @@ def test_a_lock_that_was_lost_is_taken_again(cluster: Cluster) -> None:
         assert [lock.is_lost, lock.acquire(), lock.is_lost] == [True, True, False]
 
 
+@pytest.mark.long
 def test_a_lease_is_lost_in_time_whatever_the_callers_functions_raise(cluster: Cluster) -> None:
     """A password's file is replaced, say, when a new login needs it."""
     process = cluster.members[0].process
