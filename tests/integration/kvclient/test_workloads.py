@@ -68,6 +68,7 @@ def test_beside_failures(
     asyncio.run(asyncio.wait_for(tell(story, kind, urls), STORY_S))
 
 
+@pytest.mark.long
 def test_python_has_nothing_to_complain_about(cluster: Cluster) -> None:
     command = [sys.executable, "-X", "dev", "-W", "error", "-m"]
     done = subprocess.run(
