@@ -13,6 +13,7 @@ from localjuju.machines.volumes import Volumes
 from localjuju.records import leadership
 from localjuju.records.book import Book
 from localjuju.records.entities import Machine, Status, Storage
+from localjuju.resolver import restarted
 from localjuju.resolver.state import DEAD
 from localjuju.text.debug_log import ModelLog
 
@@ -153,6 +154,7 @@ class MachineKeeper(threading.Thread):
                     for unit in records.units.values():
                         if unit.machine == self.number:
                             unit.rebooted = unit.local.started
+                            unit.local = restarted(unit.local)
             leadership.regain_contact(records, self.number, now)
 
     def _watch(self) -> None:

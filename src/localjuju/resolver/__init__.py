@@ -4,6 +4,6 @@ Invariant: nothing in this package imports time, random, os, socket, subprocess 
 """
 
 from localjuju.resolver.chain import next_operation
-from localjuju.resolver.commit import committed
+from localjuju.resolver.commit import committed, restarted
 
-__all__ = ["committed", "next_operation"]
+__all__ = ["committed", "next_operation", "restarted"]

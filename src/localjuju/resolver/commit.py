@@ -18,6 +18,16 @@ def committed(local: LocalState, hook: Hook) -> LocalState:
     return _lifecycle(done, hook)
 
 
+def restarted(local: LocalState) -> LocalState:
+    """Return the local state of an agent that has started anew.
+
+    Juju notes that a relation is between peers only when the unit enters it, and only in memory
+    (``loadInitialState`` in worker/uniter/relation/statetracker.go).
+    """
+    relations = {key: replace(seen, reloaded=True) for key, seen in local.relations.items()}
+    return replace(local, relations=relations)
+
+
 def _lifecycle(local: LocalState, hook: Hook) -> LocalState:
     match hook.kind:
         case "install":

@@ -6,6 +6,7 @@ or the unit is dying, never for peers; (d) changed for moved application data; (
 members, by name; (f) changed for members whose data moved, by name. Names sort as strings.
 Across relations the scheduler's order counts, peers come last; only joined → changed is
 adjacent, and only within one relation (juju: worker/uniter/relation/resolver.go).
+An agent that has restarted treats its peer relations like any other: it breaks them too.
 """
 
 from dataclasses import replace
@@ -39,7 +40,7 @@ def created(local: LocalState, remote: RemoteState) -> Operation | None:
 
 def steady(local: LocalState, remote: RemoteState) -> Operation | None:
     """Return the next relation hook of a living unit."""
-    for key in _peers_last(remote):
+    for key in _peers_last(local, remote):
         relation = remote.relations[key]
         seen = local.relations.get(key, NEW)
         operation = _ending(local, key, relation, seen, remote) or _moving(key, relation, seen)
@@ -50,7 +51,7 @@ def steady(local: LocalState, remote: RemoteState) -> Operation | None:
 
 def departing(local: LocalState, remote: RemoteState) -> Operation | None:
     """Return the next relation hook of a dying unit, which names itself as departing."""
-    for key in _peers_last(remote):
+    for key in _peers_last(local, remote):
         relation = remote.relations[key]
         seen = local.relations.get(key, NEW)
         operation = _ending(local, key, relation, seen, remote)
@@ -59,9 +60,16 @@ def departing(local: LocalState, remote: RemoteState) -> Operation | None:
     return None
 
 
-def _peers_last(remote: RemoteState) -> list[str]:
+def _is_known_peer(relation: RelationRemote, seen: RelationLocal) -> bool:
+    return relation.is_peer and not seen.reloaded
+
+
+def _peers_last(local: LocalState, remote: RemoteState) -> list[str]:
     """Return the scheduler's order with peers behind it: while others end, they are still there."""
-    return sorted(remote.relation_order, key=lambda key: remote.relations[key].is_peer)
+    return sorted(
+        remote.relation_order,
+        key=lambda key: _is_known_peer(remote.relations[key], local.relations.get(key, NEW)),
+    )
 
 
 def _is_going(relation: RelationRemote, remote: RemoteState) -> bool:
@@ -96,7 +104,7 @@ def _ending(
             cause = remote.unit if leaving else unit
             hook = _hook("relation-departed", key, relation, unit)
             return RunHook(replace(hook, departing_unit=cause))
-    if going and not relation.is_peer:
+    if going and not _is_known_peer(relation, seen):
         return RunHook(_hook("relation-broken", key, relation))
     return None
 

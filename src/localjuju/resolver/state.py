@@ -55,6 +55,8 @@ class RelationLocal:
     """The unit whose joined ran and whose changed has not."""
     created: bool = False
     broken: bool = False
+    reloaded: bool = False
+    """The agent has restarted since it entered, and no longer knows whether it is between peers."""
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from localjuju.machines.volumes import Volumes
 from localjuju.records import leadership, observe, secrets, status_rules
 from localjuju.records.book import Book
 from localjuju.records.entities import Status, Unit
-from localjuju.resolver import next_operation
+from localjuju.resolver import next_operation, restarted
 from localjuju.resolver.state import (
     PENDING,
     QUEUED,
@@ -133,6 +133,13 @@ class UnitAgent(threading.Thread):
         if run is not None:
             run.kill()
 
+    def restart(self) -> None:
+        """Lose what Juju's agent keeps in memory only; a run in progress fails."""
+        with self.book.change():
+            self.unit.local = restarted(self.unit.local)
+            self.cache.clear()
+        self.abandon()
+
     def run(self) -> None:
         """Do what the resolver says until the unit is gone."""
         self._recover()
@@ -169,6 +176,7 @@ class UnitAgent(threading.Thread):
                 if task.receiver == self.unit_name and task.status == "running":
                     task.status, task.message = "failed", "action terminated"
                     task.completed = self.book.now()
+            unit.local = restarted(unit.local)
             if unit.local.step == PENDING:
                 unit.retries = 0  # a new agent starts counting at zero
                 self.mark_failed(unit)

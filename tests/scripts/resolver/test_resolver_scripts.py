@@ -10,7 +10,7 @@ the unit does until it is at rest, one operation per indented line; ``step`` sto
     life dying   app dying           action ID                  command ID
     secret KIND ID REVISION          charm KEY [force]          resources N
     fail HOOK    retry    skip       reboot    status-due       leader-settings N
-    races
+    races        restart
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from localjuju.resolver import committed, next_operation
+from localjuju.resolver import committed, next_operation, restarted
 from localjuju.resolver.state import (
     PENDING,
     QUEUED,
@@ -142,6 +142,10 @@ class Teller:
 
     def on_reboot(self) -> None:
         self.remote = replace(self.remote, rebooted=True)
+        self.on_restart()
+
+    def on_restart(self) -> None:
+        self.local = restarted(self.local)
 
     def on_status_due(self) -> None:
         self.remote = replace(self.remote, update_status_due=True)

@@ -1,6 +1,6 @@
 """Faults on purpose: ``localjuju fault crash|freeze|partition|disk-full|slow-disk|clock UNIT``.
 
-``start`` undoes a crash, ``thaw`` a freeze, ``heal`` all the others.
+``start`` undoes a crash, ``thaw`` a freeze, ``heal`` all the others. ``restart-agent`` needs no undoing.
 """
 
 from collections.abc import Callable
@@ -31,6 +31,7 @@ def fault(session: Session) -> int:
     juju fault disk-full UNIT…                 fill the unit's storage (loop or tmpfs)
     juju fault slow-disk UNIT… [--iops=5]      so many reads and writes a second
     juju fault clock UNIT… --by=+5m            a wrong clock for what starts from now on
+    juju fault restart-agent UNIT…             as when the controller restarts; services go on
     juju fault heal UNIT…                      network, disks and clock as they should be
     """
     flags = (switch("in"), switch("out"), option("iops", default="5"), option("by"))
@@ -214,6 +215,15 @@ def _clock(session: Session, host: ModelHost, number: str, args: Arguments) -> N
     clocks.shift(container.live_root, container.call, args.text("by"))
 
 
+def _restart_agents(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
+    """Restart the agents of the machine's units."""
+    del session, args
+    with host.book.read() as records:
+        names = [unit.name for unit in records.units.values() if unit.machine == number]
+    for agent in filter(None, map(host.agents.get, names)):
+        agent.restart()
+
+
 VERBS: dict[str, Verb] = {
     "crash": _crash,
     "start": _start,
@@ -223,6 +233,7 @@ VERBS: dict[str, Verb] = {
     "disk-full": _disk_full,
     "slow-disk": _slow_disk,
     "clock": _clock,
+    "restart-agent": _restart_agents,
     "heal": _heal,
 }
 
