@@ -114,6 +114,7 @@ class EtcdCharm(ops.CharmBase):
 
     def _observe_teardown(self) -> None:
         self.framework.observe(self.on["data"].storage_detaching, self._on_leaving)
+        self.framework.observe(self.on["cluster"].relation_broken, self._on_peers_broken)
         self.framework.observe(self.on.stop, self._on_leaving)
         self.framework.observe(self.on.remove, self._on_remove)
 
@@ -131,6 +132,9 @@ class EtcdCharm(ops.CharmBase):
 
     def _on_leaving(self, _event: ops.EventBase) -> None:
         self._teardown.leave()
+
+    def _on_peers_broken(self, _event: ops.EventBase) -> None:
+        self._teardown.leave_peers()
 
     def _on_remove(self, _event: ops.RemoveEvent) -> None:
         self._teardown.remove()

@@ -233,6 +233,8 @@ class DataState(enum.Enum):
     """A member of this application's cluster."""
     FOREIGN = "foreign"
     """A member of another cluster: storage that came from elsewhere."""
+    UNKNOWN = "unknown"
+    """A member, and no token to compare its mark with. It may be the only copy of our data."""
     DETACHED = "detached"
     """The storage under it was taken away from a living unit."""
     UNMOUNTED = "unmounted"
@@ -306,7 +308,7 @@ class EngineFacts:
     founded_token: str = ""
     """Token of the cluster that was founded on this machine; survives the loss of the data."""
     has_left: bool = False
-    """A teardown hook took this unit off the member list; later ones need not ask again."""
+    """A teardown hook has let this unit go; later ones need not ask again."""
     restore_id: str = ""
     """The last restore that this machine prepared."""
     restore_state: RestoreState = RestoreState.NONE

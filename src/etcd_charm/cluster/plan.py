@@ -130,6 +130,8 @@ def _decide_engine(facts: Facts) -> Plan:
             return decide_foreign(facts)
         case DataState.FOREIGN:
             return decide_adoption(facts)
+        case DataState.UNKNOWN:
+            return decide_founding(facts)  # which waits for a claim, and so for a token
         case _:
             return decide_join(facts) if facts.is_cluster_known else decide_founding(facts)
 

@@ -40,6 +40,7 @@ from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.backups import find_key_problem
 from etcd_charm.reconcile.relations.client_requests import read_requests
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.reconcile.relations.following import read_followed
 from etcd_charm.workload.certificates import (
     find_clock_problem,
@@ -64,7 +65,6 @@ from etcd_charm.workload.engines.interface import (
 from etcd_charm.workload.machine import openssl
 from etcdwire.data_classes import frozen
 
-PEER_RELATION = "cluster"
 CERTIFICATES = "certificates"
 CONSUMER_ENDPOINTS = ("db", "proxy")
 STORAGE = "data"
@@ -304,7 +304,7 @@ def _read_bags(
     charm: ops.CharmBase,
 ) -> tuple[ops.Relation | None, ops.RelationDataContent | None, Mapping[str, str]]:
     """Return the peer relation, the application's databag, and this unit's own."""
-    relation = charm.model.get_relation(PEER_RELATION)
+    relation = find_peer_relation(charm.model)
     if relation is None:
         return None, None, {}
     return relation, relation.data[charm.app], relation.data[charm.unit]
@@ -383,7 +383,7 @@ def _read_units(
     charm: ops.CharmBase, goal_state: GoalState
 ) -> tuple[Mapping[UnitName, str], tuple[PeerUnit, ...], tuple[PeerUnit, ...]]:
     """Return the state of each unit, what peers show, and what leavers show."""
-    units, relation = goal_state.read_units(), charm.model.get_relation(PEER_RELATION)
+    units, relation = goal_state.read_units(), find_peer_relation(charm.model)
     return units, _read_peers(relation, units), _read_leavers(charm, units, goal_state)
 
 
@@ -411,7 +411,7 @@ def _read_leavers(
     A unit that boots meanwhile never sees them as peers, yet one may have the only copy of the
     data.
     """
-    relation = charm.model.get_relation(PEER_RELATION)
+    relation = find_peer_relation(charm.model)
     if relation is None:
         return ()
     present = {unit.name for unit in relation.units} | {charm.unit.name}

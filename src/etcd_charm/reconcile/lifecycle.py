@@ -72,6 +72,23 @@ class Teardown:
             return
         raise CannotLeave(decision.reason or "the cluster refuses the removal")
 
+    def leave_peers(self) -> None:
+        """Leave now, because no later hook can read the peer relation.
+
+        Once its agent has restarted, Juju forgets which relation is between peers. It then breaks
+        that one too before `stop`.
+
+        Raises:
+            CannotLeave: if the removal stays refused. The relation then stays as well.
+        """
+        if self._reconciler.find_neighbour():
+            return
+        with suppress(Retry):
+            if not self._reconciler.read_juju().is_dying:
+                return  # the application is being removed, and this unit's turn is still to come
+        self.leave()
+        self._workload.remember_leaving()
+
     def _begin_waiting(self, decision: LeaveDecision) -> None:
         """Do what a wait needs at its start.
 
@@ -97,12 +114,12 @@ class Teardown:
     def _look(self) -> LeaveDecision:
         try:
             juju = self._reconciler.read_juju()
+            if wanted := juju.describe_wanted():
+                with suppress(OSError):  # a full disk keeps nobody from leaving
+                    self._workload.replace_lapsed(wanted)
+            facts = self._reconciler.observe(juju, None)
         except Retry as obstacle:
             return LeaveDecision(Farewell.RETRY, reason=str(obstacle))
-        if wanted := juju.describe_wanted():
-            with suppress(OSError):  # a full disk keeps nobody from leaving
-                self._workload.replace_lapsed(wanted)
-        facts = self._reconciler.observe(juju, None)
         if facts.is_dying and facts.units_alive and facts.view is not None:
             # Members are asked themselves: Juju shows a dying unit old databags, or none.
             full = self._workload.list_full(facts.view)

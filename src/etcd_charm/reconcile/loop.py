@@ -232,11 +232,11 @@ class Reconciler:
             return self._report_neighbour(neighbour)
         try:
             juju = self._look[0] if self._look else self.read_juju()
+            if not juju.has_settings:
+                return self._report_problems(juju)
+            facts = self._look[1] if self._look else self.observe(juju, None)
         except Retry as obstacle:
             return status.Report(status.Level.WAITING, str(obstacle))
-        if not juju.has_settings:
-            return self._report_problems(juju)
-        facts = self._look[1] if self._look else self.observe(juju, None)
         facts = look_at_bucket(self._charm, self._workload, facts)
         plan = decide(facts)
         if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:

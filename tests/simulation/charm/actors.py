@@ -22,6 +22,9 @@ from etcd_charm.cluster.status import Report
 from etcd_charm.cluster.steps import Plan
 from tests.simulation.charm.cluster_model import Cluster
 
+BROKEN = "cluster-relation-broken"
+RESTART_CHANCE = 0.05
+"""That a unit's agent restarts before one of its operations."""
 BOOT_HOOKS = ("install", "cluster-relation-created", "config-changed", "start")
 
 
@@ -44,6 +47,10 @@ class Unit:
     name: UnitName
     boot_left: list[str] = field(default_factory=lambda: list(BOOT_HOOKS))
     in_scope: bool = False
+    forgets_peers: bool = False
+    """Its agent has restarted, and will break the peer relation like any other."""
+    has_broken_peers: bool = False
+    """It can read no databag of the peer relation any more."""
     is_dying: bool = False
     is_dead: bool = False
     """Gone from the model; its machine is off."""

@@ -53,7 +53,7 @@ from etcd_charm.cluster.steps import (
     UpdateMember,
 )
 from tests.kit.charm_facts import make_facts
-from tests.simulation.charm.actors import AppBag, OpenHook, Unit
+from tests.simulation.charm.actors import RESTART_CHANCE, AppBag, OpenHook, Unit
 from tests.simulation.charm.cluster_model import Cluster, Member, is_closed
 
 PLAIN = " in plain http"
@@ -82,6 +82,8 @@ class Machines:
 
     def __init__(self, rng: random.Random, rules: Rules, *, announces_departures: bool) -> None:
         self.rng = rng
+        self.agents_rng = random.Random(str(rng.getstate()))
+        """When agents restart: chance of its own, so that the rest of a seed's story stays."""
         self.rules = rules
         self.settings = Settings()
         self.announces_departures = announces_departures
@@ -106,6 +108,10 @@ class Machines:
     @property
     def staying(self) -> list[Unit]:
         return [unit for unit in self.present if not unit.is_dying]
+
+    def may_restart_agent(self, unit: Unit) -> None:
+        """Call before every operation of a unit."""
+        unit.forgets_peers |= self.agents_rng.random() < RESTART_CHANCE
 
     # --- clients ---
 
@@ -185,10 +191,11 @@ class Machines:
         """Return what a machine says of its engine, beside a cluster with this token."""
         data = DataState.NEW
         if unit.cluster is not None:
-            ours = {token} if token else set()
+            ours = {token}
             if unit.restore is not None and unit.restored_from == token:
                 ours.add(unit.restore.token)
             data = DataState.OURS if unit.data_token in ours else DataState.FOREIGN
+            data = data if token else DataState.UNKNOWN
         own = unit.cluster.members.get(unit.member_id) if unit.cluster else None
         return EngineFacts(
             is_running=unit.is_running,
@@ -217,6 +224,8 @@ class Machines:
         peers = opened.peers if opened else self._read_peers(unit)
         leavers = self._read_leavers(unit)
         app = opened.app if opened else self.app
+        if unit.has_broken_peers:
+            peers, leavers, app = (), (), AppBag()
         engine = self.read_engine(unit, app.claim.token if app.claim else "")
         stands_by = app.restore is not None and (
             app.restore.unit != unit.name or unit.restore_state is RestoreState.READY
@@ -230,7 +239,7 @@ class Machines:
             units_known=frozenset(other.name for other in self.present),
             peer_url=unit.peer_url,
             client_url=unit.client_url,
-            has_peer_relation=unit.in_scope,
+            has_peer_relation=unit.in_scope and not unit.has_broken_peers,
             has_authorities=app.has_authorities,
             claim=app.claim,
             cluster_id=app.cluster_id,

@@ -50,7 +50,7 @@ FAILED_IN_RECOVERIES = (910049, 2281002)
 PLANTED = (
     (SleepyModel, 1, "it is not valid now"),
     (NegligentModel, 2, "it is not valid now"),
-    (FickleModel, 4, "gives up a related certificate"),
+    (FickleModel, 5, "gives up a related certificate"),
     (HastyModel, 15, "its authority is not trusted"),
     (StubbornModel, 89, "still speaks of an authority"),
 )

@@ -28,7 +28,7 @@ from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.reconcile.relations import bags
 from tests.kit.charm_facts import make_facts
-from tests.simulation.charm.actors import AppBag, Unit
+from tests.simulation.charm.actors import BROKEN, AppBag, Unit
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.machines import PLAIN, Machines, Rules
 from tests.simulation.charm.whole_machine import SCHEDULED, WholeMachine
@@ -246,7 +246,7 @@ class WholeModel(Machines):
     def switch_on(self, agent: Agent) -> None:
         """The member starts with the files that it has, before any hook."""
         self.trace.append(f"--- the machine of {agent.actor.name} is on")
-        agent.is_down = False
+        agent.is_down, agent.actor.forgets_peers = False, True
         if agent.was_running and not agent.machine.lacks_storage:
             with suppress(Retry):
                 self.start(agent.actor)
@@ -368,7 +368,7 @@ class WholeModel(Machines):
         resources = {testing.Resource(name=name, path=path) for name, path in attached.items()}
         return testing.State(
             leader=self.leader == agent.actor.name,
-            relations={relation},
+            relations=set() if agent.actor.has_broken_peers else {relation},
             secrets=self.secrets,
             config=dict(self.options),
             networks=networks,
@@ -377,9 +377,11 @@ class WholeModel(Machines):
 
     def make_event(self, agent: Agent, name: str, state: testing.State) -> Any:
         on = agent.context.on
-        (relation,) = state.get_relations("cluster")
-        if name == "relation_changed" and relation.peers_data:
-            return on.relation_changed(relation, remote_unit=min(relation.peers_data))
+        for relation in state.get_relations("cluster"):
+            if name == BROKEN:
+                return on.relation_broken(relation)
+            if name == "relation_changed" and relation.peers_data:
+                return on.relation_changed(relation, remote_unit=min(relation.peers_data))
         is_plain = name in ("relation_changed", SCHEDULED)
         return on.update_status() if is_plain else getattr(on, name)()
 
@@ -387,6 +389,10 @@ class WholeModel(Machines):
         """Run one hook; one that fails for another reason than a teardown's is a fault."""
         self.hooks_run += 1
         agent.machine.wakes.clear()
+        actor = agent.actor
+        self.may_restart_agent(actor)
+        if name == "stop" and actor.forgets_peers and not actor.has_broken_peers:
+            name = BROKEN
         state = self.build_state(agent)
         try:
             with agent.context(self.make_event(agent, name, state), state) as manager:
@@ -394,7 +400,7 @@ class WholeModel(Machines):
                     manager.charm.on.scheduled_snapshot.emit()
                 after = manager.run()
         except testing.errors.UncaughtCharmError as error:
-            if name != "stop" or "CannotLeave" not in str(error):
+            if name not in (BROKEN, "stop") or "CannotLeave" not in str(error):
                 raise Fault(f"{agent.actor.name}: the hook {name} failed: {error}") from error
             agent.repeat_at_s = self.now_s + REPEAT_S
             if agent.machine.wakes:
@@ -402,13 +408,16 @@ class WholeModel(Machines):
             return
         if name == "stop":
             self._bury(agent, after)
-        else:
-            self._absorb(agent, after)
+            return
+        self._absorb(agent, after)
+        if name == BROKEN:
+            actor.has_broken_peers, agent.due = True, ["stop"]
 
     def run_action(self, agent: Agent, name: str, params: Mapping[str, Any]) -> str:
         """Type `juju run`; return why it failed, empty for success."""
         self.hooks_run += 1
         agent.machine.wakes.clear()
+        self.may_restart_agent(agent.actor)
         state = self.build_state(agent)
         problem = ""
         event = agent.context.on.action(name, params=dict(params))
@@ -443,6 +452,9 @@ class WholeModel(Machines):
 
     def _absorb(self, agent: Agent, after: testing.State) -> None:
         """Take over what a hook has written, and give hooks to those who read it."""
+        if agent.actor.has_broken_peers:
+            agent.status = after.unit_status
+            return
         relation = after.get_relations("cluster")[0]
         bag = dict(relation.local_unit_data)
         if bag != agent.bag:

@@ -28,10 +28,11 @@ from etcd_charm.cluster.interfaces import rotation
 from etcd_charm.cluster.members import rebuild, restore
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import MEMBERSHIP_STEPS, Plan, Step, WokenBy
-from tests.simulation.charm.actors import OpenHook, Unit
+from tests.simulation.charm.actors import BROKEN, OpenHook, Unit
 from tests.simulation.charm.machines import Machines, Rules
 
 RETRY_S = 10
+LEAVING_HOOKS = ("storage-detaching", BROKEN, "stop")
 
 
 class World(Machines):
@@ -67,7 +68,8 @@ class World(Machines):
             self._bury(unit)
             return
         known = sorted(unit.heard) if self.announces_departures else []
-        unit.teardown = ["storage-detaching", *(f"departed {name}" for name in known), "stop"]
+        storage = ["storage-detaching"] if self.agents_rng.random() < 0.5 else []
+        unit.teardown = [*storage, *(f"departed {name}" for name in known), "stop"]
 
     def kill_unit(self, unit: Unit) -> None:
         """Remove by force: the machine is off, Juju forgets the unit without hooks."""
@@ -140,6 +142,7 @@ class World(Machines):
 
     def reboot(self, unit: Unit) -> None:
         self.trace.append(f"{unit.name} reboots")
+        unit.forgets_peers = True
         self.open_hooks.pop(unit.name, None)
         if unit.boot_left[:1] != ["install"] and "start" not in unit.boot_left:
             unit.boot_left = ["start", *unit.boot_left]
@@ -186,6 +189,8 @@ class World(Machines):
                 return "cluster-wake"
             return unit.failed_hook if unit.retry_at_s <= self.now_s else None
         if unit.is_dying:
+            if unit.teardown == ["stop"] and unit.forgets_peers and unit.in_scope:
+                return "stop" if unit.has_broken_peers else BROKEN
             return unit.teardown[0] if unit.teardown else None
         if unit.boot_left:
             return unit.boot_left[0]
@@ -219,9 +224,10 @@ class World(Machines):
     def begin(self, unit: Unit, hook: str) -> None:
         """Deliver what the hook tells, read facts, decide."""
         self.hooks_run += 1
+        self.may_restart_agent(unit)
         self._deliver(unit, hook)
         facts = self.read_facts(unit)
-        is_leaving = hook in ("storage-detaching", "stop")
+        is_leaving = hook in LEAVING_HOOKS
         plan = Plan() if is_leaving else self.rules.decide(facts)
         opened = OpenHook(hook, facts, plan, replace(self.app), facts.peers)
         self.open_hooks[unit.name] = opened
@@ -250,11 +256,12 @@ class World(Machines):
         opened = self.open_hooks.pop(unit.name)
         fails_before = self.faults and self.rng.random() < 0.03
         fails_after = self.faults and self.rng.random() < 0.03
-        if opened.hook in ("storage-detaching", "stop"):
+        if opened.hook in LEAVING_HOOKS:
             has_left = None if fails_before else self._leave(unit, opened)
             if has_left is None and not fails_before:
                 self.open_hooks[unit.name] = opened
                 return
+            unit.has_left |= bool(has_left) and opened.hook == BROKEN
             if has_left and not fails_after and self.leader == unit.name:
                 self._write_app(self.rules.decide(self.read_facts(unit, opened)))
             self._finish(unit, opened.hook, ok=bool(has_left) and not fails_after)
@@ -345,7 +352,7 @@ class World(Machines):
             self.app_version += 1
 
     def _write_bag(self, unit: Unit, opened: OpenHook, plan: Plan, done: list[Step]) -> None:
-        if not unit.in_scope:
+        if not unit.in_scope or unit.has_broken_peers:
             return
         facts = self.read_facts(unit, opened, flaky=False)
         view = self._look(unit, self._read_peers(unit), flaky=False)
@@ -390,6 +397,7 @@ class World(Machines):
             return
         unit.failed_hook = None
         if unit.is_dying:
+            unit.has_broken_peers |= hook == BROKEN
             if unit.teardown and unit.teardown[0] == hook:
                 unit.teardown.pop(0)
             if not unit.teardown:

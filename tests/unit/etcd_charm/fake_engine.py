@@ -272,6 +272,7 @@ class FakeEngine:
         return Prepared(self.fingerprint, authority, self.requests, served=served)
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
+        has_member = self.data in (DataState.OURS, DataState.FOREIGN, DataState.DIVERGED)
         return EngineFacts(
             is_running=self.is_running,
             is_paused=self.is_paused,
@@ -282,7 +283,7 @@ class FakeEngine:
             rebuild_id=self.rebuild_id,
             rebuild_state=self.rebuild_state,
             position=self.position,
-            data=self.data,
+            data=self.data if token or not has_member else DataState.UNKNOWN,
             started_with=self.started_with,
             founded_token=self.founded_token,
             has_left=self.has_left,

@@ -22,7 +22,7 @@ from etcd_charm.cluster.facts import DataState, Disk, RebuildState
 from tests.unit.etcd_charm.test_reconcile_hooks import change, joining, make_answer, with_peers
 
 ROOT = Path(__file__).resolve().parents[3]
-TEARDOWN = {"stop", "data_storage_detaching", "remove"}
+TEARDOWN = {"stop", "data_storage_detaching", "cluster_relation_broken", "remove"}
 CUSTOM = {"cluster_wake", "scheduled_snapshot"}
 COLLECTED = {"collect_unit_status", "collect_app_status"}
 """Emitted by the framework at the end of each hook, so every cell of the matrix has them."""
@@ -212,9 +212,7 @@ def list_events(b: Any, state: testing.State) -> dict[str, Any]:
     for relation in state.relations:
         for suffix in ("created", "changed", "departed", "broken"):
             is_peer = isinstance(relation, testing.PeerRelation)
-            if is_peer and (
-                suffix == "broken" or (suffix != "created" and not relation.peers_data)
-            ):
+            if is_peer and suffix in {"changed", "departed"} and not relation.peers_data:
                 continue
             make = getattr(on, f"relation_{suffix}")
             has_unit = suffix in {"changed", "departed"}

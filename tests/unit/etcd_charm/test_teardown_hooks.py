@@ -228,3 +228,53 @@ def test_remove_takes_the_keys(bench):
     b, state = leaver(bench)
     b.run(b.context.on.remove(), state)
     assert b.engine.removed
+
+
+def break_peers(b, state):
+    """Run the hook that only an agent sends that has restarted; return the state of `stop`."""
+    state = b.run(b.context.on.relation_broken(state.get_relations("cluster")[0]), state)
+    return change(state, relations=set())
+
+
+def test_a_leaver_leaves_while_its_peer_relation_is_still_readable(bench):
+    b, state = leaver(bench, "etcd1", "etcd2")
+    state = break_peers(b, state)
+    assert {member.name for member in b.engine.cluster.members.values()} == {"etcd1", "etcd2"}
+    b.run(b.context.on.stop(), state)
+    assert not b.engine.is_running
+
+
+def test_a_leaver_keeps_its_peer_relation_while_a_restore_needs_it(bench):
+    b, state = leaver(bench, "etcd1")
+    relation = state.get_relations("cluster")[0]
+    order = json.dumps({"id": "r1", "unit": "etcd/0", "token": "new"})
+    bag = {**relation.local_app_data, "restore": order}
+    state = change(state, relations={dataclasses.replace(relation, local_app_data=bag)})
+    with pytest.raises(testing.errors.UncaughtCharmError, match="a restore or a rebuild"):
+        break_peers(b, state)
+
+
+def test_foreign_data_does_not_hold_a_leaver_once_its_peer_relation_is_gone(bench):
+    b, state = leaver(bench)
+    b.goal_state.units["etcd/1"] = "active"
+    b.engine.data = DataState.FOREIGN
+    b.run(b.context.on.stop(), break_peers(b, state))
+    assert b.engine.rests == 0
+
+
+def test_a_unit_that_stays_serves_on_when_its_peer_relation_breaks(bench):
+    b = bench()
+    break_peers(b, b.found())
+    assert b.engine.is_running
+    assert not b.engine.has_left
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_data_of_unknown_origin_is_neither_given_up_nor_started(bench, is_running):
+    b, state = leaver(bench, "etcd1", "etcd2")
+    for member in list(b.engine.cluster.members.values())[1:]:
+        member.is_running = False
+    b.engine.is_running = is_running
+    with pytest.raises(testing.errors.UncaughtCharmError, match="only copy"):
+        b.run(b.context.on.stop(), change(state, relations=set()))
+    assert b.engine.is_running == is_running

@@ -176,7 +176,7 @@ def test_data_is_told_apart_by_its_cluster(paths):
     (directory / "wal").touch()
     assert data.read_state("token", None) is DataState.OURS
     assert data.read_state("other", None) is DataState.FOREIGN
-    assert data.read_state("", None) is DataState.FOREIGN
+    assert data.read_state("", None) is DataState.UNKNOWN
     assert paths.data.resolve() == directory.resolve()
     (directory / "member").mkdir()
     (directory / "member" / "diverged").write_text("7\n")

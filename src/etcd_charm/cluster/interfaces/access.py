@@ -102,7 +102,8 @@ def choose_access(facts: Facts) -> Access:
 
 def decide_access(facts: Facts) -> AccessDecision:
     """Return the step of the Juju leader, if what is recorded is not what should be."""
-    if facts.is_leader and facts.engine.data is DataState.FOREIGN and not facts.is_cluster_known:
+    may_adopt = facts.engine.data in (DataState.FOREIGN, DataState.UNKNOWN)
+    if facts.is_leader and may_adopt and not facts.is_cluster_known:
         # Recorded with the claim: by the time of `adopt-data` another unit may lead.
         return AccessDecision(record=None if facts.access == UNKNOWN else UNKNOWN)
     if not facts.is_leader or facts.view is None or not facts.view.has_quorum:

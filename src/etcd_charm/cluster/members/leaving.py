@@ -18,6 +18,9 @@ for a quorum or a rebuild, also if its storage is not mounted. Detached storage 
 Juju attaches none to a unit that leaves: waiting would bring no vote back. The same holds for a member
 whose data is lost.
 
+Without the peer relation a unit cannot tell whose data it has. That data then counts as this cluster's
+for every guard, and is never started.
+
 A restore records its outcome in the databag of the application, which Juju writes only when a hook
 succeeds. A leaver that takes part in a restore therefore fails its teardown hook. Juju runs
 commands of `juju-exec` between the retries of a failed hook, so the unit's timer can finish and
@@ -133,12 +136,15 @@ def decide_leave(facts: Facts) -> LeaveDecision:
         return LeaveDecision(Farewell.RETRY, reason=reason)
     if facts.rebuild is not None:
         return LeaveDecision(Farewell.STOP, reason="it has no log for the rebuild")
-    has_run = facts.engine.data is DataState.OURS and not facts.engine.is_homeless
+    may_be_ours = facts.engine.data in (DataState.OURS, DataState.UNKNOWN)
+    has_run = may_be_ours and not facts.engine.is_homeless
     if not has_run and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
-    if facts.engine.data is not DataState.OURS and not has_quorum:
+    if not may_be_ours and not has_quorum:
         return LeaveDecision(Farewell.ABANDON, reason="it has no data to vote with")
     if not facts.engine.is_running and not has_quorum:
+        if facts.engine.data is DataState.UNKNOWN:  # a restore or a rebuild may have replaced it
+            return LeaveDecision(Farewell.RETRY, reason=NO_QUORUM)
         if reason := describe_hold(facts):
             return LeaveDecision(Farewell.RETRY, reason=reason)
         return LeaveDecision(Farewell.START, reason="its member does not start")

@@ -9,8 +9,9 @@ import ops
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import ClusterView, Facts, MemberView
-from etcd_charm.reconcile.gather import PEER_RELATION, JujuFacts
+from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import Reconciler
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.engines.interface import Fingerprint, Maintenance, Workload
 from etcdwire.data_classes import frozen
 
@@ -70,7 +71,7 @@ class ActionContext:
         Raises:
             ActionRefused: this unit does not lead.
         """
-        relation = self.charm.model.get_relation(PEER_RELATION)
+        relation = find_peer_relation(self.charm.model)
         if not juju.is_leader or relation is None:
             raise ActionRefused(f"run this on the leader: juju run {self.charm.app.name}/leader …")
         return relation.data[self.charm.app]

@@ -30,9 +30,9 @@ from etcd_charm.reconcile.actions.context import (
     read_text,
     say_copy,
 )
-from etcd_charm.reconcile.gather import PEER_RELATION
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.credentials import REVOKING_S
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
@@ -157,7 +157,7 @@ class CredentialActions:
         Juju drops what an action has recorded if that is cancelled or loses power.
         """
         charm, workload = self.context.charm, self.context.workload
-        relation = charm.model.get_relation(PEER_RELATION)
+        relation = find_peer_relation(charm.model)
         if relation is None:
             raise ActionRefused("there is no peer relation yet")
         lost = credentials.list_unrecorded(charm, relation, workload.load_issued())

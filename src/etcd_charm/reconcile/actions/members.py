@@ -363,7 +363,7 @@ class MemberActions:
     def _adopt(self, event: ops.ActionEvent) -> None:
         """Found the cluster from the data of another one that came with the storage."""
         juju, facts = self.context.observe()
-        if facts.engine.data is not DataState.FOREIGN:
+        if facts.engine.data not in (DataState.FOREIGN, DataState.UNKNOWN):
             raise ActionRefused("the storage holds no data of another cluster")
         if facts.is_cluster_known or facts.claim is None or facts.claim.unit != juju.unit:
             raise ActionRefused("only the unit that is to found the cluster adopts data")

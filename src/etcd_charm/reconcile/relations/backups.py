@@ -24,10 +24,9 @@ from etcd_charm.cluster.interfaces.buckets import (
 )
 from etcd_charm.cluster.interfaces.consumers import list_client_urls
 from etcd_charm.cluster.settings import describe_unreadable
-from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
-from etcd_charm.reconcile.relations.endpoints import list_relations
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving, Workload
 
 ENDPOINT: Final = "s3-parameters"
@@ -56,7 +55,7 @@ def find_relation(model: ops.Model) -> ops.Relation | None:
 
 def choose_folder(charm: ops.CharmBase) -> str:
     """Return where this application's snapshots lie in a bucket."""
-    peers = charm.model.get_relation(PEER_BINDING)
+    peers = find_peer_relation(charm.model)
     suffix = peers.data[charm.app].get(bags.FOLDER, "") if peers else ""
     return name_folder(charm.model.name, charm.app.name, suffix)
 

@@ -6,20 +6,20 @@ import ops
 
 from etcd_charm.cluster.facts import Rebuild
 from etcd_charm.cluster.interfaces.histories import make_branch
-from etcd_charm.reconcile.addresses import PEER_BINDING
 from etcd_charm.reconcile.relations import bags
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.archives.choice import UNKNOWN, Present
 
 
 def read_branch(charm: ops.CharmBase) -> str:
     """Return the branch that changes and snapshots belong to now."""
-    peers = charm.model.get_relation(PEER_BINDING)
+    peers = find_peer_relation(charm.model)
     return peers.data[charm.app].get(bags.BRANCH, "") if peers else ""
 
 
 def read_present(charm: ops.CharmBase) -> Present:
     """Return which history the cluster has now. Not every etcd raises revisions in a restore."""
-    peers = charm.model.get_relation(PEER_BINDING)
+    peers = find_peer_relation(charm.model)
     if peers is None:
         return UNKNOWN
     claim = bags.decode_claim(bag := peers.data[charm.app])
@@ -29,14 +29,14 @@ def read_present(charm: ops.CharmBase) -> Present:
 
 def show_revision(charm: ops.CharmBase, rebuild_id: str, revision: int) -> None:
     """Say how far this unit's member is before it stops for a rebuild; 0 if it does not tell."""
-    peers = charm.model.get_relation(PEER_BINDING)
+    peers = find_peer_relation(charm.model)
     if peers is not None:
         peers.data[charm.unit][bags.REBUILD_REVISION] = f"{rebuild_id} {revision}"
 
 
 def begin_branch(charm: ops.CharmBase, rebuilt: Rebuild | None = None) -> None:
     """Record the next branch; after a rebuild it shares what the survivor had. Leader only."""
-    peers = charm.model.get_relation(PEER_BINDING)
+    peers = find_peer_relation(charm.model)
     if peers is not None:
         shared = _read_revision(peers, charm.unit, rebuilt) if rebuilt else 0
         branch = make_branch(read_branch(charm), int(time.time()), shared)

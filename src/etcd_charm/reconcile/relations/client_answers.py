@@ -49,10 +49,10 @@ from etcd_charm.cluster.interfaces.consumers import (
 )
 from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.cluster.steps import Waiting, WokenBy
-from etcd_charm.reconcile.gather import PEER_RELATION, JujuFacts
+from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.client_requests import ENDPOINT
-from etcd_charm.reconcile.relations.endpoints import list_relations
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
 from etcd_charm.workload.certificates import read_common_name, read_fingerprints
 from etcd_charm.workload.engines.interface import Workload
 
@@ -84,7 +84,7 @@ class ClientAnswers:
 
     def serve(self, juju: JujuFacts, facts: Facts) -> Waiting | None:
         """Go on with all requests; return what the leader has to come back for."""
-        relation = self._charm.model.get_relation(PEER_RELATION)
+        relation = find_peer_relation(self._charm.model)
         view = facts.view
         if relation is None or view is None or not juju.is_leader or not is_publishable(view):
             return None

@@ -1,10 +1,26 @@
-"""Optional endpoints: relations that an older charm's metadata may lack.
+"""Finding relations: the one between peers, and those that an older charm's metadata may lack.
 
 Juju 4.0 refuses `refresh` to a charm with new endpoints. So the charm is packed a second time, for
 the first applications, with the endpoints that they have.
 """
 
+import os
+
 import ops
+
+PEER_RELATION = "cluster"
+
+
+def find_peer_relation(model: ops.Model) -> ops.Relation | None:
+    """Return the peer relation as long as its databags are readable.
+
+    They still are in its own relation-broken hook, where ops lists it no longer.
+    """
+    relation = model.get_relation(PEER_RELATION)
+    endpoint, _, number = os.environ.get("JUJU_RELATION_ID", "").partition(":")
+    if relation is None and endpoint == PEER_RELATION:
+        return model.get_relation(PEER_RELATION, int(number))
+    return relation
 
 
 def list_relations(model: ops.Model, endpoint: str) -> list[ops.Relation]:

@@ -21,8 +21,9 @@ from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import AppWrites, Plan
 from etcd_charm.cluster.timing import decide_shown
-from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, PEER_RELATION, JujuFacts
+from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, JujuFacts
 from etcd_charm.reconcile.relations import bags, branches, credentials
+from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.engines.interface import FollowedOptions, Prepared
 
 
@@ -35,7 +36,7 @@ class Publisher:
 
     @property
     def _peer_relation(self) -> ops.Relation | None:
-        return self._charm.model.get_relation(PEER_RELATION)
+        return find_peer_relation(self._charm.model)
 
     def write_app(self, writes: AppWrites) -> None:
         """Record the leader's decisions for all units."""

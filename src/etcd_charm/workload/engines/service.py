@@ -14,6 +14,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from etcd_charm.cluster.errors import Retry
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
@@ -90,10 +91,15 @@ class Service:
         return find_reason(text)[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
 
     def _read_state(self) -> str:
+        """Return systemd's word for the service.
+
+        Raises:
+            Retry: systemd does not answer. The member may be running, so nothing may touch its data.
+        """
         try:
             return host.read_properties(self.name, "ActiveState").get("ActiveState", "")
-        except host.ProgramFailed:
-            return ""
+        except host.ProgramFailed as error:
+            raise Retry(f"systemd does not say whether {self.name} runs: {error}") from error
 
     def start(self) -> bool:
         """Start the engine; return whether it was ready within the bounded wait."""

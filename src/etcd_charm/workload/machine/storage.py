@@ -216,12 +216,14 @@ class DataDirectory:
             return DataState.UNMOUNTED
         if not self.has_data(home):
             return DataState.NEW
+        if not token:
+            return DataState.UNKNOWN
         mark = home / MARK_FILE
         restore = self._memory.load().restore
-        ours = {token} if token else set()
+        ours = {token}
         if restore is not None and restore.former_token == token:
             ours.add(restore.token)
-        if token and mark.is_file() and mark.read_text().strip() in ours:
+        if mark.is_file() and mark.read_text().strip() in ours:
             is_diverged = (home / DATA / DIVERGED_FILE).exists()
             return DataState.DIVERGED if is_diverged else DataState.OURS
         return DataState.FOREIGN
