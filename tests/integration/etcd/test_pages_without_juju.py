@@ -79,7 +79,7 @@ def test_readme(folder):
             page.run("put feature/dark-mode", shows="OK")
             page.end()
             (program,) = read_blocks("README.md", "python")
-            command = ["ip", "netns", "exec", network, sys.executable, "-c", program]
+            command = ["ip", "netns", "exec", network, sys.executable, "-uc", program]
             with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
                 output = process.stdout
                 assert output is not None
