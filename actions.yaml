@@ -61,30 +61,29 @@ revoke-client-certificate:
   additionalProperties: false
 list-certificates:
   description: |
-    List the client certificates that have not ended.
-    The list includes those of related applications, those that were revoked, and those of an authority that
-    `rotate-ca drop-old=true` has dropped. Results: `output`, and `expires-in-days` of the first certificate
-    of this unit that ends.
+    List the client certificates that have not expired.
+    The list includes revoked certificates, those of related applications, and those of a dropped CA.
+    Results: `output`, and `expires-in-days`, the time until this unit's first certificate expires.
   additionalProperties: false
 rotate-certificates:
   description: |
     Renew the certificates of this unit.
-    The charm issues its own ones again, and asks a related authority for a new one.
+    The charm reissues its own certificates, and asks a related TLS provider for a new one.
   additionalProperties: false
 rotate-ca:
   description: |
-    Replace one of the charm's own authorities.
-    Run it on the leader. First all units trust the new authority, then it signs, then the old one is
-    dropped. The old authority of clients stays trusted until `drop-old`, because certificates that
-    were handed out are signed by it. `juju status` shows how far the rotation is.
+    Replace one of the charm's own CAs.
+    Run it on the leader. First all units trust the new CA, then it issues certificates, then the old
+    one is dropped. The old client CA stays trusted until `drop-old`, because it signed the
+    certificates that you handed out. `juju status` shows the progress.
   params:
     plane:
       type: string
-      description: Whose authority, `peer`, `client` or `server`.
+      description: The CA to replace, `peer`, `client` or `server`.
     drop-old:
       type: boolean
       default: false
-      description: Instead of a rotation, trust the former authority of this plane no more.
+      description: Stop trusting the old CA, instead of starting a rotation.
   required: [plane]
   additionalProperties: false
 snapshot:
@@ -98,7 +97,7 @@ snapshot:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Folder for the archive.
+      description: Directory for the archive.
   additionalProperties: false
 restore:
   description: |
@@ -130,7 +129,7 @@ restore:
     target:
       type: string
       default: /home/ubuntu
-      description: Folder for an archive of the data as it was before.
+      description: Directory for an archive of the old data.
     skip-backup:
       type: boolean
       default: false
@@ -157,7 +156,7 @@ list-snapshots:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Folder of the archives. If it is none, the result `warning` says so.
+      description: Directory of the archives. If it is not a directory, the result `warning` says so.
   additionalProperties: false
 verify-snapshot:
   description: |

@@ -81,7 +81,7 @@ options:
   certificate-expiry-warning-days:
     type: int
     default: 21
-    description: From how many days before the end of a certificate the status names it.
+    description: How many days before a certificate expires the status starts to warn.
   network-profile:
     type: string
     default: lan

@@ -43,7 +43,7 @@ requires:
     limit: 1
     optional: true
     description: |
-      An authority for the server certificates. Without one, the charm's own authority signs.
+      A TLS provider for the server certificates. Without one, the charm's own CA signs them.
   s3-parameters:
     interface: s3
     limit: 1
