@@ -7,7 +7,8 @@ from reference_markdown import render_table
 
 from etcd_charm.workload.machine import charm_metrics
 from raftkv.api.measures import metrics
-from raftkv.api.measures.figures import Histogram, MethodCounter, PeerFigures
+from raftkv.api.measures.figures import Histogram, PeerFigures
+from raftkv.api.services import new_method_counters
 from raftkvctl.past import archiving
 
 
@@ -35,16 +36,15 @@ def render() -> dict[str, str]:
 
 
 def _make_member() -> Any:
-    """Return a member with one peer and one method, so that every labelled metric appears."""
+    """Return a member with one peer, so that every labelled metric appears."""
     histogram = Histogram()
     histogram.observe(0.0)
-    method = MethodCounter(b"/Service/Method", "unary")
-    method.handling = histogram
     member: Any = _Zero()
     member.membership, member.figures = _Zero(), _Zero()
     member.membership.members = {0: None, 1: None}
-    member.figures.peers = {1: PeerFigures(round_trip=histogram)}
-    member.figures.methods = {"": method}
+    member.figures.peers = {1: PeerFigures()}
+    member.figures.peers[1].probes.observe(0.0)
+    member.figures.methods = new_method_counters(are_timed=True)
     member.figures.log_sync = member.figures.backend_commit = histogram
     return member
 

@@ -211,6 +211,11 @@ NO_PASSWORD_USER = RequestError(
 _CODES = {error.message: error.code for error in globals().values() if isinstance(error, ApiError)}
 
 
+def internal_error(error: Exception) -> ApiError:
+    """What a client sees of our own bug; the log has the rest."""
+    return ApiError(Code.INTERNAL, f"raftkv: {type(error).__name__}")
+
+
 def find_code(message: str) -> Code:
     """Return the code that belongs to one of etcd's texts; UNKNOWN for any other."""
     if message.startswith(TIMEOUT.message):  # several go on with a possible cause

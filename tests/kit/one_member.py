@@ -8,15 +8,17 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 from typing import Any, TypeVar, cast
+from weakref import WeakSet
 
 from etcdwire.errors import NO_SPACE, ApiError, Code
 from etcdwire.hot import HeaderEncoder
 from etcdwire.protobuf import Message, decode, encode
-from raftkv.api.access import Caller, dispatch
+from raftkv.api.access import Caller, GuardedCall
+from raftkv.api.admission import Mode
 from raftkv.api.audit.lines import AuditSink
 from raftkv.api.calls import BodyWriter, GatheredBody
 from raftkv.api.catch_ups import CatchUps
-from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Recheckable, Waiter
+from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Recheckable
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import SimpleLogins
 from raftkv.api.measures.figures import Figures
@@ -24,9 +26,10 @@ from raftkv.api.pages.http import Headers
 from raftkv.api.services import UNARY, Unary, new_method_counters
 from raftkv.api.turns import Turns
 from raftkv.api.v3.standby import NOT_HERE
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.leases import LeaseAsks, Leases
 from raftkv.replica.state.machine import Machine
-from raftkv.replica.state.standby import StandbyState, find_write_refusal
+from raftkv.replica.state.standby import Phase, StandbyState, find_write_refusal
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.range_cache import RangeCache
@@ -88,7 +91,7 @@ class HttpAnswer:
 
 @dataclass
 class Stream:
-    """A streamed call (``v3_maintenance.OutStream``)."""
+    """A streamed call (``calls.OutStream``)."""
 
     sent: list[bytes] = field(default_factory=list)
     is_open: bool = True
@@ -148,6 +151,7 @@ class OneMember:
         self.logins: Logins = cast(Logins, None)
         self.passwords: Any = KnownPasswords(b"key")
         self.watch_streams: set[Recheckable] = set()
+        self.streams_needing_leader: WeakSet[Any] = WeakSet()
         self.audit: AuditSink | None = None
         self.audit_search = None
         self.samples = None
@@ -181,7 +185,7 @@ class OneMember:
     def used_bytes(self) -> int:
         return 4096
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         before, self.before_apply = self.before_apply, lambda: None
         before()
         waiter.applied(self.apply(command))
@@ -191,10 +195,10 @@ class OneMember:
         (result,) = self.machine.apply(self.applied_index, self.term, (command,), True)
         return result
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         waiter.ready()
 
-    def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: Waiter) -> None:
+    def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: ResultWaiter) -> None:
         self.clock.tick(self.now_ms)
         answers, _ = self.clock.answer(((kind, lease_id),))
         assert answers is not None
@@ -207,7 +211,13 @@ class OneMember:
     def lacks_room(self) -> bool:
         return self.is_disk_full
 
-    def explain_full(self) -> ApiError:
+    @property
+    def mode(self) -> Mode:
+        if self.machine.kv.refusal is not None and self.machine.standby.phase == Phase.PRIMARY:
+            return Mode.AWAITING_COPY
+        return Mode.FULL if self.is_full else Mode.NORMAL
+
+    def explain_mode(self) -> ApiError:
         return find_write_refusal(self.standby) or NO_SPACE
 
     def expect_standby(self) -> None:
@@ -225,10 +235,10 @@ class OneMember:
     def new_lease_id(self) -> int:
         return 1 << 40
 
-    def change_membership(self, change: Any, waiter: Waiter) -> None:
+    def change_membership(self, change: Any, waiter: ReadyWaiter) -> None:
         waiter.ready()
 
-    def transfer_leadership(self, to: MemberId, waiter: Waiter) -> None:
+    def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
         waiter.ready()
 
     def when_forgotten(self, done: Callable[[], None]) -> None:
@@ -276,7 +286,7 @@ class OneMember:
         host: Any = self
         try:
             if self.machine.auth.enabled:
-                dispatch(host, answer, caller, method, data)
+                GuardedCall(host, answer, caller, method, data).run()
             else:
                 method.handler(host, answer, data)
         except ApiError as error:
@@ -324,10 +334,10 @@ class Laggard(OneMember):
         if news is not None:
             news(self)
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         self.catch_up()
         super().read(waiter)
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         self.catch_up()
         super().propose(command, waiter)

@@ -19,7 +19,7 @@ from functools import partial
 
 import pytest
 
-from raftkv.api.calls import Confirmation
+from raftkv.api.waiters import OnReady
 from raftkv.server.process.steady_clock import (
     AHEAD_MS,
     APPROACH,
@@ -67,7 +67,7 @@ class Member:
         self.late_until_ms = 0
         self.wakes_ms = self.tick_ms = self.troubled_ms = self.in_step_ms = story.now_ms
 
-    def _read(self, waiter: Confirmation) -> None:
+    def _read(self, waiter: OnReady) -> None:
         asked_ms = self.story.now_ms
 
         def answered() -> None:

@@ -29,8 +29,8 @@ from etcdwire.protobuf import DecodeError
 from raftkv.api.audit.lines import AuditedRequest
 from raftkv.api.calls import BodyWriter, Call, Identity, undecodable
 from raftkv.api.host import Host
+from raftkv.api.waiters import OnReady
 from raftkv.auth.rights import Rights
-from raftkv.replica.effects import Rejected
 
 ATTEMPTS_MAX: Final = 10
 """How often a call is repeated because users or roles changed meanwhile."""
@@ -115,29 +115,9 @@ def is_token_ahead(host: Host, caller: Caller) -> bool:
     return bool(dot) and index.isdecimal() and host.applied_index < int(index[:19])
 
 
-class _CaughtUp:
-    """Waits for a read round; without one, what this member knows has to do."""
-
-    __slots__ = ("_proceed",)
-
-    def __init__(self, proceed: Callable[[], None]) -> None:
-        self._proceed = proceed
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Go on."""
-        self._proceed()
-
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
-        """Go on."""
-        self._proceed()
-
-
 def when_caught_up(host: Host, proceed: Callable[[], None]) -> None:
-    """Call ``proceed`` when this member has applied what any member had when it was asked."""
-    host.read(_CaughtUp(proceed))
+    """Proceed behind a read barrier; without a quorum, what this member knows has to do."""
+    host.read(OnReady(proceed, lambda _: proceed()))
 
 
 def admit(
@@ -308,18 +288,3 @@ def note_deleted(call: Call, keys: Sequence[bytes]) -> None:
     own = call.unguarded if isinstance(call, GuardedCall) else call
     if isinstance(own, AuditedRequest):
         own.deleted = keys
-
-
-def dispatch(
-    host: Host,
-    call: Call,
-    caller: Caller,
-    method: Method,
-    data: bytes,
-) -> None:
-    """Serve a unary call while auth is on.
-
-    Raises:
-        ApiError, DecodeError: as the handler does.
-    """
-    GuardedCall(host, call, caller, method, data).run()

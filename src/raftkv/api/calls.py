@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from functools import partial
 from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError, Code
 from etcdwire.protobuf import DecodeError
-from raftkv.api.host import Host, Waiter, error_of
+from raftkv.api.admission import NORMAL, REFUSED, Write
+from raftkv.api.host import Host
+from raftkv.api.waiters import OnReady, ResultWaiter, as_error, error_of
 from raftkv.auth.rights import Rights
 from raftkv.auth.state import AuthState
 from raftkv.replica.codecs.commands import encode_as_user
 from raftkv.replica.effects import Rejected
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.replica.state.standby import Phase, find_read_refusal
+from raftkv.replica.state.standby import find_read_refusal
 
 UNREAD_BYTES_MAX: Final = 64 << 20
 """Of a stream that cannot catch up from the store: it ends if its client leaves more unread."""
@@ -114,6 +116,48 @@ class Call(Protocol):
         """Answer with an error."""
 
 
+class OutStream(Protocol):
+    """The answering half of a streamed call."""
+
+    def send(self, body: bytes) -> None:
+        """Send one encoded message."""
+
+    def send_all(self, bodies: list[bytes]) -> None:
+        """Send several."""
+
+    def send_framed(self, data: bytes) -> int:
+        """Send one that ``grpc.frame`` has made; returns what ``pending_bytes`` does.
+
+        Perhaps many streams get the same.
+        """
+
+    def pending_bytes(self) -> int:
+        """Bytes not yet taken by the network."""
+
+    def finish(self, error: ApiError | None = None) -> None:
+        """End the call."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the client still listens."""
+
+
+class StreamHandler:
+    """Serves one streaming call. ``receive`` may raise what a unary handler may."""
+
+    __slots__ = ()
+
+    def receive(self, data: bytes) -> None:
+        """Take one request message."""
+        raise NotImplementedError
+
+    def half_close(self) -> None:
+        """The client will send no more, but still listens."""
+
+    def close(self) -> None:
+        """The call has ended."""
+
+
 class AlteredCall:
     """A call whose good answer passes through ``answer`` on its way; errors go on as they are."""
 
@@ -150,7 +194,7 @@ def undecodable(error: DecodeError) -> ApiError:
     return ApiError(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
-def propose_as(host: Host, who: Identity | None, command: bytes, waiter: Waiter) -> None:
+def propose_as(host: Host, who: Identity | None, command: bytes, waiter: ResultWaiter) -> None:
     """Replicate a command that is void once its caller's rights may have changed.
 
     The log compares auth revisions, which tell nothing between two histories. So a member that may
@@ -163,31 +207,14 @@ def propose_as(host: Host, who: Identity | None, command: bytes, waiter: Waiter)
     if has_confirmed_history(host):
         host.propose(command, waiter)
     else:
-        host.read(_HeldWrite(host, who, command, waiter))
+        host.read(OnReady(partial(_propose_held, host, who, command, waiter), waiter.rejected))
 
 
-@dataclass(frozen=True, slots=True)
-class _HeldWrite:
-    """Waits for a read round (``host.Waiter``)."""
-
-    host: Host
-    who: Identity
-    command: bytes
-    waiter: Waiter
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Propose it, or have it checked again."""
-        if self.who.is_outdated(self.host.machine.auth):
-            self.waiter.applied(AUTH_OLD_REVISION)
-        else:
-            self.host.propose(self.command, self.waiter)
-
-    def rejected(self, rejection: Rejected) -> None:
-        """It was not proposed."""
-        self.waiter.rejected(rejection)
+def _propose_held(host: Host, who: Identity, command: bytes, waiter: ResultWaiter) -> None:
+    if who.is_outdated(host.machine.auth):
+        waiter.applied(AUTH_OLD_REVISION)
+    else:
+        host.propose(command, waiter)
 
 
 def propose(host: Host, call: Call, command: bytes) -> None:
@@ -195,18 +222,15 @@ def propose(host: Host, call: Call, command: bytes) -> None:
     propose_as(host, call.identity, command, WriteWaiter(host, call))
 
 
-def demand_keys(host: Host) -> None:
-    """Refuse a deletion where the keys are yet to come, rather than say that there are none.
-
-    Refuse a compaction or a change of users there, too: a standby takes them from its primary.
-
-    Once a copy has begun the log refuses all. It also knows of a promotion that this member missed.
+def check_write(host: Host, write: Write) -> None:
+    """Refuse a write that this member's mode does not admit.
 
     Raises:
-        ApiError: this cluster is about to become a standby.
+        ApiError: it is refused.
     """
-    if host.machine.kv.refusal is not None and host.machine.standby.phase == Phase.PRIMARY:
-        raise host.explain_full()
+    mode = host.mode
+    if mode is not NORMAL and write in REFUSED[mode]:
+        raise host.explain_mode()
 
 
 def find_stale_refusal(host: Host) -> ApiError | None:
@@ -253,9 +277,6 @@ class WriteWaiter:
         else:
             raise TypeError(f"result {result!r} of a v3 write")
 
-    def ready(self) -> None:
-        """Never called for a write."""
-
     def rejected(self, rejection: Rejected) -> None:
         """Answer that there is no result."""
         self._call.fail(error_of(rejection))
@@ -292,46 +313,11 @@ class LongCall:
         self.end().fail(error)
 
 
-class ReadWaiter:
-    """A linearizable read under way: ``answer`` runs when the state is fresh enough."""
-
-    __slots__ = ("_answer", "_call")
-
-    def __init__(self, call: Call, answer: Callable[[Call], None]) -> None:
-        self._call = call
-        self._answer = answer
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Answer."""
-        self._answer(self._call)
-
-    def rejected(self, rejection: Rejected) -> None:
-        """Answer that there is no result."""
-        self._call.fail(error_of(rejection))
-
-
-class Confirmation:
-    """Waits until this member has applied what was decided when it asked (``host.Waiter``)."""
-
-    __slots__ = ("_fail", "_proceed")
-
-    def __init__(self, proceed: Callable[[], None], fail: Callable[[ApiError], None]) -> None:
-        self._proceed = proceed
-        self._fail = fail
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Go on."""
-        self._proceed()
-
-    def rejected(self, rejection: Rejected) -> None:
-        """No leader confirmed it."""
-        self._fail(error_of(rejection))
+def when_current(
+    host: Host, proceed: Callable[[], None], fail: Callable[[ApiError], None]
+) -> None:
+    """The read barrier: proceed once this member has applied all that is committed now."""
+    host.read(OnReady(proceed, as_error(fail)))
 
 
 def is_unidentified(host: Host, call: Call) -> bool:
@@ -341,21 +327,26 @@ def is_unidentified(host: Host, call: Call) -> bool:
 
 
 def read(host: Host, call: Call, answer: Callable[[Call], None]) -> None:
-    """Call ``answer`` when the state is fresh enough, for methods that ask who calls.
+    """Call ``answer`` behind a read barrier, for methods that ask who calls; it may raise.
 
     This member may have lagged behind a change of rights, or the moment when auth was enabled. The call
     is repeated then, in the second case by its client: a refusal must not rest on former rights either.
     """
 
-    def go_on(call: Call) -> None:
+    def go_on() -> None:
         identity = call.identity
         is_outdated = identity is not None and identity.is_outdated(host.machine.auth)
         if is_outdated or is_unidentified(host, call):
             call.fail(AUTH_OLD_REVISION)
-        else:
+            return
+        try:
             answer(call)
+        except ApiError as error:
+            call.fail(error)
+        except DecodeError as error:
+            call.fail(undecodable(error))
 
-    host.read(ReadWaiter(call, go_on))
+    when_current(host, go_on, call.fail)
 
 
 def confirm_rights(host: Host, call: Call, proceed: Callable[[], None]) -> None:
@@ -366,9 +357,6 @@ def confirm_rights(host: Host, call: Call, proceed: Callable[[], None]) -> None:
 
     def go_on(call: Call) -> None:
         note_done(call)
-        try:
-            proceed()
-        except ApiError as error:
-            call.fail(error)
+        proceed()
 
     read(host, call, go_on)

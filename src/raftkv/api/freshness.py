@@ -9,9 +9,10 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from raftkv.replica.effects import Rejected
+from raftkv.api.waiters import OnReady
 
 RENEWED_AT: Final = 0.5
 """Part of the allowed age after which the next round begins, while the member still answers itself."""
@@ -41,7 +42,7 @@ class Freshness:
     """Since when this member has had all that was acknowledged before."""
 
     def __init__(
-        self, read: Callable[[Round], None], clock: Callable[[], float] = read_clock
+        self, read: Callable[[OnReady], None], clock: Callable[[], float] = read_clock
     ) -> None:
         """``read`` begins a linearizable read."""
         self._read = read
@@ -54,31 +55,11 @@ class Freshness:
         now_s = self._clock()
         if now_s - self._whole_at_s > age_s * RENEWED_AT and not self._is_asking:
             self._is_asking = True
-            self._read(Round(self, now_s))
+            caught_up = partial(self.end_round, now_s)
+            self._read(OnReady(caught_up, lambda _: self.end_round(-math.inf)))
         return now_s - self._whole_at_s <= age_s
 
     def end_round(self, whole_at_s: float) -> None:
         """All is here that was acknowledged at this time; minus infinity if that is not known."""
         self._is_asking = False
         self._whole_at_s = max(self._whole_at_s, whole_at_s)
-
-
-class Round:
-    """A linearizable read that answers nobody."""
-
-    __slots__ = ("_began_s", "_freshness")
-
-    def __init__(self, freshness: Freshness, began_s: float) -> None:
-        self._freshness = freshness
-        self._began_s = began_s
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """The member has caught up with what the leader had."""
-        self._freshness.end_round(self._began_s)
-
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
-        """No quorum: the state grows older."""
-        self._freshness.end_round(-math.inf)

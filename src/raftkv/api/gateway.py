@@ -6,110 +6,59 @@ import json
 import re
 from collections.abc import Callable
 from dataclasses import replace
+from http.client import responses
 from typing import Any, Final
 
 from etcdwire import messages as m
-from etcdwire import messages_lock as ml
 from etcdwire.errors import HTTP_STATUS, ApiError, Code
-from etcdwire.protobuf import DecodeError, Message, decode, encode
+from etcdwire.protobuf import Message, decode, encode
 from etcdwire.texts.json_v3 import DocumentSplitter, JsonError, dumps, loads, to_json
-from raftkv.api.access import Level, admit, caller_of, dispatch
-from raftkv.api.audit.calls import audit, audit_messages, sender_of
-from raftkv.api.audit.lines import Sender
-from raftkv.api.calls import BodyWriter, Call, GatheredBody, LongCall
+from raftkv.api.calls import BodyWriter, GatheredBody, LongCall
+from raftkv.api.dispatch import GRPC_OVERHEAD_BYTES, Dispatcher, OpenCall, too_large
 from raftkv.api.host import Host
-from raftkv.api.pages.http import (
-    JSON,
-    AcceptSocket,
-    Feed,
-    HttpReply,
-    HttpRequest,
-    method_not_allowed,
-)
-from raftkv.api.services import (
-    KEEP_ALIVE_GATEWAY,
-    OBSERVE_GATEWAY,
-    OBSERVE_PATH,
-    SNAPSHOT_GATEWAY,
-    SNAPSHOT_PATH,
-    UNARY_BY_GATEWAY,
-    WATCH_GATEWAY,
-    WATCH_PATH,
-)
-from raftkv.api.v3 import lease as v3_lease
-from raftkv.api.v3 import snapshot as v3_snapshot
-from raftkv.api.v3.lock import Observation
-from raftkv.api.v3.watch import WatchStream
+from raftkv.api.measures.figures import Outcome
+from raftkv.api.pages.http import JSON, AcceptSocket, HttpReply, HttpRequest, method_not_allowed
+from raftkv.api.services import BY_GATEWAY, Streamed
 
 _TOKEN_COOKIE: Final = re.compile(rb"(?:^|;) *token=([^; ]+)")
 
 
-def is_gateway_path(path: str) -> bool:
-    """Whether the gateway knows this path."""
-    return (
-        path in UNARY_BY_GATEWAY
-        or path in WATCH_GATEWAY
-        or path in SNAPSHOT_GATEWAY
-        or path in KEEP_ALIVE_GATEWAY
-        or path in OBSERVE_GATEWAY
-    )
-
-
 def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """Serve one gateway request."""
+    """Serve one request for a path of ``BY_GATEWAY``."""
     if request.accept_socket is not None:
         _serve_socket(host, request, request.accept_socket)
         return
     if request.method != "POST":
         method_not_allowed(reply, "POST")
         return
-    if request.path in WATCH_GATEWAY:
-        _watch(host, request, reply)
+    method = BY_GATEWAY[request.path]
+    dispatcher = Dispatcher(host, request, id(reply))
+    if isinstance(method, Streamed):
+        _serve_stream(host, dispatcher, method, request, reply)
         return
-    if request.path in SNAPSHOT_GATEWAY:
-        stream = _ResultStream(reply, m.SnapshotResponse)
-        caller = caller_of(request.headers, request.common_name)
-
-        def begin(_: bytes) -> None:
-            admit(
-                host,
-                caller,
-                Level.ROOT,
-                lambda: v3_snapshot.snapshot(host, stream, caller),
-                _JsonCall(reply, m.SnapshotResponse).fail,
-            )
-
-        audit_messages(host, begin, SNAPSHOT_PATH, _sender(host, request))(b"")
-        return
-    if request.path in OBSERVE_GATEWAY:
-        _observe(host, request, reply)
-        return
-    if request.path in KEEP_ALIVE_GATEWAY:
-        _keep_alive(host, request, reply)
-        return
-    method = UNARY_BY_GATEWAY[request.path]
-    host.turns.client = id(reply)
-    call: Call = _JsonCall(reply, method.response)
     try:
-        message = encode(loads(method.request, request.body, host.limits.fields_max))
-        if host.audit is not None:
-            call = audit(host, call, method.path, message, _sender(host, request))
-        if host.machine.auth.enabled:
-            caller = caller_of(request.headers, request.common_name)
-            dispatch(host, call, caller, method, message)
-        else:
-            method.handler(host, call, message)
-    except JsonError as error:
-        call.fail(ApiError(Code.INVALID_ARGUMENT, str(error)))
-    except DecodeError as error:
-        call.fail(ApiError(Code.INTERNAL, str(error)))
+        message = _to_protobuf(host, method.request, request.body)
     except ApiError as error:
-        call.fail(error)
+        _JsonCall(reply, method.response, dispatcher.count(method.path)).fail(error)
+        return
+    call = _JsonCall(reply, method.response, dispatcher.count(method.path, len(message)))
+    dispatcher.call(method, request.headers, call, message)
 
 
-def _sender(host: Host, request: HttpRequest) -> Sender:
-    caller = caller_of(request.headers, request.common_name)
-    return sender_of(host, caller, request.remote)
+def _to_protobuf(host: Host, kind: type[Message], document: bytes) -> bytes:
+    """Encode a JSON request as gRPC would carry it.
+
+    Raises:
+        ApiError: it is malformed, or gRPC would refuse its size.
+    """
+    try:
+        message = encode(loads(kind, document, host.limits.fields_max))
+    except JsonError as error:
+        raise ApiError(Code.INVALID_ARGUMENT, str(error)) from None
+    limit_bytes = host.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
+    if len(message) > limit_bytes:
+        raise too_large(len(message), limit_bytes)
+    return message
 
 
 def _serve_socket(host: Host, request: HttpRequest, accept: AcceptSocket) -> None:
@@ -127,10 +76,9 @@ def _serve_socket(host: Host, request: HttpRequest, accept: AcceptSocket) -> Non
         headers[b"authorization"] = token.strip()
     feed, reply = accept(scheme if scheme == b"Bearer" else b"")
     asked = replace(request, method="POST", headers=headers, feed=feed, accept_socket=None)
-    if request.path in WATCH_GATEWAY:
-        _watch(host, asked, reply)
-    elif request.path in KEEP_ALIVE_GATEWAY:
-        _keep_many_alive(host, asked, reply, feed)
+    method = BY_GATEWAY[request.path]
+    if isinstance(method, Streamed) and not method.takes_one:
+        handle(host, asked, reply)
     else:
         unserved = [replace(asked, feed=None)]  # the feed must not refer to itself: see ADR 17
 
@@ -139,21 +87,6 @@ def _serve_socket(host: Host, request: HttpRequest, accept: AcceptSocket) -> Non
                 handle(host, replace(unserved.pop(), body=message), reply)
 
         feed.on_piece = take
-
-
-def _keep_many_alive(host: Host, request: HttpRequest, reply: HttpReply, feed: Feed) -> None:
-    """Keep-alives as they come."""
-    stream = _ResultStream(reply, m.LeaseKeepAliveResponse)
-    caller = caller_of(request.headers, request.common_name)
-    keeping = v3_lease.KeepAliveStream(host, stream, caller)
-
-    def take(message: bytes) -> None:
-        try:
-            keeping.receive(encode(loads(m.LeaseKeepAliveRequest, message)))
-        except JsonError as error:
-            stream.finish(ApiError(Code.INVALID_ARGUMENT, str(error)))
-
-    feed.on_piece = take
 
 
 def error_body(error: ApiError) -> dict[str, Any]:
@@ -165,13 +98,44 @@ def _nothing() -> None:
     """It does not matter any more that the caller went away."""
 
 
-class _JsonCall:
+def _respond_error(reply: HttpReply, error: ApiError) -> None:
+    reply.respond(HTTP_STATUS[error.code], (JSON,), _compact(error_body(error)))
+
+
+class _Counted:
+    """A call that reports its end once.
+
+    HTTP/1.1 does not tell every handler that its client has left. A call that is dropped without a
+    response therefore counts as cancelled.
+    """
+
+    __slots__ = ("_is_counted", "outcome")
+
+    def __init__(self, outcome: Outcome) -> None:
+        self.outcome = outcome
+        self._is_counted = False
+
+    def count_end(self, code: Code = Code.OK) -> None:
+        if self._is_counted:
+            return
+        self._is_counted = True
+        if code is Code.OK:
+            self.outcome.succeed()
+        else:
+            self.outcome.fail(code)
+
+    def __del__(self) -> None:
+        self.count_end(Code.CANCELLED)
+
+
+class _JsonCall(_Counted):
     """A unary call whose answer is JSON."""
 
     __slots__ = ("_is_waiting", "_reply", "_response")
     identity: Final = None
 
-    def __init__(self, reply: HttpReply, response: type[Message]) -> None:
+    def __init__(self, reply: HttpReply, response: type[Message], outcome: Outcome) -> None:
+        super().__init__(outcome)
         self._reply = reply
         self._response = response
         self._is_waiting = False
@@ -190,26 +154,32 @@ class _JsonCall:
         elif self._is_waiting:
             self._reply.on_close(_nothing)
 
-    def begin(self, length: int) -> BodyWriter:  # noqa: ARG002 - see ``Call``
+    def begin(self, length: int) -> BodyWriter:
         """See ``Call``."""
-        return _JsonRange(self._reply) if self._response is m.RangeResponse else GatheredBody(self)
+        if self._response is not m.RangeResponse:
+            return GatheredBody(self)
+        self.outcome.totals.sent_bytes += length
+        return _JsonRange(self._reply, self.count_end)
 
     def ok(self, body: bytes) -> None:
         """Answer with the message as JSON."""
+        self.outcome.totals.sent_bytes += len(body)
+        self.count_end()
         self._reply.respond(200, (JSON,), dumps(decode(self._response, body)))
 
     def fail(self, error: ApiError) -> None:
         """Answer with the error as JSON."""
-        text = json.dumps(error_body(error), separators=(",", ":")).encode()
-        self._reply.respond(HTTP_STATUS[error.code], (JSON,), text)
+        self.count_end(error.code)
+        _respond_error(self._reply, error)
 
 
 class _JsonRange:
     """A RangeResponse in pieces, each of them whole fields, as one JSON document."""
 
-    __slots__ = ("_has_keys", "_reply")
+    __slots__ = ("_count_end", "_has_keys", "_reply")
 
-    def __init__(self, reply: HttpReply) -> None:
+    def __init__(self, reply: HttpReply, count_end: Callable[[Code], None]) -> None:
+        self._count_end = count_end
         self._reply = reply
         self._has_keys = False
         reply.start(200, (JSON,))
@@ -240,11 +210,13 @@ class _JsonRange:
     def finish(self) -> None:
         """End the document."""
         self._end_keys()
+        self._count_end(Code.OK)
         self._reply.send(b"}")
         self._reply.finish()
 
     def abort(self) -> None:
         """Hang up: the document is not whole."""
+        self._count_end(Code.UNAVAILABLE)
         self._reply.abort()
 
     def _end_keys(self) -> None:
@@ -257,27 +229,26 @@ def _compact(document: object) -> bytes:
     return json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-class _ResultStream:
-    """A streamed answer: one ``{"result": ...}`` document a line."""
+class _JsonStream(_Counted):
+    """A streamed answer (``calls.OutStream``): one ``{"result": ...}`` document a line."""
 
-    def __init__(self, reply: HttpReply, response: type[Message]) -> None:
+    def __init__(self, reply: HttpReply, response: type[Message], outcome: Outcome) -> None:
+        super().__init__(outcome)
         self._reply = reply
         self._response = response
-        self._started = False
+        self._has_started = False
 
     @property
     def is_open(self) -> bool:
         """Whether the client still listens."""
         return self._reply.is_open
 
-    @property
-    def has_started(self) -> bool:
-        """Whether something was sent."""
-        return self._started
-
     def send(self, body: bytes) -> None:
         """Send one message."""
-        self._line({"result": to_json(decode(self._response, body))})
+        totals = self.outcome.totals
+        totals.sent += 1
+        totals.sent_bytes += len(body)
+        self._send_line(200, {"result": to_json(decode(self._response, body))})
 
     def send_framed(self, data: bytes) -> int:
         """Send one."""
@@ -294,109 +265,99 @@ class _ResultStream:
         return self._reply.pending_bytes()
 
     def finish(self, error: ApiError | None = None) -> None:
-        """End the answer, with an error document if there is one."""
+        """End the answer. An error before the first message sets the HTTP status too."""
+        if not self.is_open:
+            return
+        self.count_end(Code.OK if error is None else error.code)
         if error is not None:
-            code = int(error.code)
-            document = {"grpc_code": code, "code": code, "message": error.message}
-            self._line({"error": document})
+            self._send_line(HTTP_STATUS[error.code], _stream_error_body(error))
+        elif not self._has_started:
+            self._reply.start(200, (JSON,))
         self._reply.finish()
 
-    def _line(self, document: dict[str, Any]) -> None:
-        if not self._started:
-            self._started = True
-            self._reply.start(200, (JSON,))
+    def refuse(self, error: ApiError) -> None:
+        """End the answer because a request is malformed."""
+        if self._has_started or not self.is_open:
+            self.finish(error)
+        else:
+            self.count_end(error.code)
+            _respond_error(self._reply, error)
+
+    def _send_line(self, status: int, document: dict[str, Any]) -> None:
+        if not self._has_started:
+            self._has_started = True
+            self._reply.start(status, (JSON,))
         self._reply.send(json.dumps(document, separators=(",", ":")).encode() + b"\n")
 
 
-def _observe(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """One LeaderRequest; answers follow until the client leaves."""
-    try:
-        data = encode(loads(ml.LeaderRequest, request.body))
-    except JsonError as error:
-        _JsonCall(reply, ml.LeaderResponse).fail(ApiError(Code.INVALID_ARGUMENT, str(error)))
-        return
-    caller = caller_of(request.headers, request.common_name)
-    observation = Observation(host, _ResultStream(reply, ml.LeaderResponse), caller)
-    reply.on_close(observation.close)
-    audit_messages(host, observation.receive, OBSERVE_PATH, _sender(host, request))(data)
+def _stream_error_body(error: ApiError) -> dict[str, Any]:
+    """A stream's error with the fields of etcd 3.4 and of 3.6; lua-resty-etcd reads ``http_code``."""
+    status = HTTP_STATUS[error.code]
+    fields = {"code": int(error.code), "message": error.message}
+    older = {
+        "grpc_code": int(error.code),
+        "http_code": status,
+        "http_status": responses.get(status, ""),
+    }
+    return {"error": fields | older, **fields}
 
 
-class _AnswerStream(_ResultStream):
-    """One whose error is the answer, with its status, as long as nothing else was sent."""
-
-    def finish(self, error: ApiError | None = None) -> None:
-        if self.has_started:
-            super().finish(error)
-        elif error is not None:
-            _JsonCall(self._reply, self._response).fail(error)
-        else:
-            self._reply.respond(200, (JSON,), b"")
-
-
-def _keep_alive(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """Keep-alives, as they come; the answer ends with that to the last one."""
-    stream = _AnswerStream(reply, m.LeaseKeepAliveResponse)
-    keeping = v3_lease.KeepAliveStream(
-        host, stream, caller_of(request.headers, request.common_name)
-    )
-    _read_documents(
-        host,
-        request,
-        reply,
-        m.LeaseKeepAliveRequest,
-        keeping.receive,
-        stream.finish,
-        keeping.half_close,
-    )
-
-
-def _watch(host: Host, request: HttpRequest, reply: HttpReply) -> None:
-    """WatchRequest documents, as they come; answers follow until the client leaves."""
-    stream = _ResultStream(reply, m.WatchResponse)
-    watch = WatchStream(host, stream, caller_of(request.headers, request.common_name))
-    reply.on_close(watch.close)
-    receive = audit_messages(host, watch.receive, WATCH_PATH, _sender(host, request))
-
-    def refuse(error: ApiError) -> None:
-        watch.close()
-        if stream.has_started:
-            stream.finish(error)
-        else:
-            _JsonCall(reply, m.WatchResponse).fail(error)
-
-    _read_documents(host, request, reply, m.WatchRequest, receive, refuse)
-
-
-def _read_documents(
-    host: Host,
-    request: HttpRequest,
-    reply: HttpReply,
-    kind: type[Message],
-    receive: Callable[[bytes], None],
-    refuse: Callable[[ApiError], None],
-    end: Callable[[], None] = lambda: None,
+def _serve_stream(
+    host: Host, dispatcher: Dispatcher, method: Streamed, request: HttpRequest, reply: HttpReply
 ) -> None:
-    """Pass on each JSON document of a body when it is whole."""
-    splitter = DocumentSplitter(host.limits.max_request_bytes)
+    """Pass on each JSON document of the body when it is whole."""
+    stream = _JsonStream(reply, method.response, dispatcher.count(method.path))
+    call = dispatcher.open(method, request.headers, stream)
+    if call is None:
+        return
+    if method.is_endless:
+        reply.on_close(call.close)
+    documents = _Documents(host, method, stream, call)
+    if method.takes_one:
+        documents.pass_on(request.body)
+    elif request.feed is None:
+        documents.take(request.body)
+        documents.end()
+    else:
+        request.feed.on_piece, request.feed.on_end = documents.take, documents.end
 
-    def take(piece: bytes) -> None:
-        if not reply.is_open:
+
+class _Documents:
+    """The requests of one streaming call."""
+
+    def __init__(self, host: Host, method: Streamed, stream: _JsonStream, call: OpenCall) -> None:
+        self._host = host
+        self._kind = method.request
+        self._stream = stream
+        self._call = call
+        self._splitter = DocumentSplitter(host.limits.max_request_bytes)
+
+    def take(self, piece: bytes) -> None:
+        if not self._stream.is_open:
             return
         try:
-            for document in splitter.feed(piece):
-                receive(encode(loads(kind, document)))
+            for document in self._splitter.feed(piece):
+                self.pass_on(document)
         except JsonError as error:
-            refuse(ApiError(Code.INVALID_ARGUMENT, str(error)))
+            self._refuse(ApiError(Code.INVALID_ARGUMENT, str(error)))
 
-    def finish() -> None:
-        if splitter.is_between:
-            end()
-        elif reply.is_open:
-            refuse(ApiError(Code.INVALID_ARGUMENT, "unexpected EOF"))
+    def pass_on(self, document: bytes) -> None:
+        try:
+            message = _to_protobuf(self._host, self._kind, document)
+        except ApiError as error:
+            self._refuse(error)
+            return
+        totals = self._stream.outcome.totals
+        totals.received += 1
+        totals.received_bytes += len(message)
+        self._call.receive(message)
 
-    if request.feed is None:
-        take(request.body)
-        finish()
-    else:
-        request.feed.on_piece = take
-        request.feed.on_end = finish
+    def end(self) -> None:
+        if self._splitter.is_between:
+            self._call.half_close()
+        else:
+            self._refuse(ApiError(Code.INVALID_ARGUMENT, "unexpected EOF"))
+
+    def _refuse(self, error: ApiError) -> None:
+        self._call.close()
+        self._stream.refuse(error)

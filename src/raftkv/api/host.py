@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar
+from weakref import WeakSet
 
-from etcdwire import errors
 from etcdwire.data_classes import frozen
 from etcdwire.errors import ApiError
 from etcdwire.hot import HeaderEncoder
 from etcdwire.own_services.samples import MemberSample
 from etcdwire.protobuf import REQUEST_FIELDS_MAX
+from raftkv.api.admission import Mode
 from raftkv.api.audit.lines import AuditSink
 from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
 from raftkv.api.measures.figures import Figures
 from raftkv.api.turns import Turns
-from raftkv.replica.effects import Rejected, Rejection
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.leases import LeaseAsks
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import StandbyState
@@ -26,19 +27,6 @@ from raftkv.store.range_cache import RangeCache
 from raftkv.values import ClusterId, Index, MemberId, Membership, MembershipChange, Term
 
 T = TypeVar("T")
-
-
-class Waiter(Protocol):
-    """A request under way; the driver brings back what became of it."""
-
-    def applied(self, result: object) -> None:
-        """The command was applied with this result."""
-
-    def ready(self) -> None:
-        """A linearizable read may be answered now; a membership change took effect."""
-
-    def rejected(self, rejection: Rejected) -> None:
-        """There is no result."""
 
 
 class Logins(Protocol):
@@ -194,6 +182,8 @@ class Host(Protocol):
     lease_ttl_min_s: int
     watch_streams: set[Recheckable]
     """Open Watch calls: they end when their user loses the right to them."""
+    streams_needing_leader: WeakSet[Any]
+    """Streams whose clients would rather try another member than wait for a leader here."""
     audit: AuditSink | None
     """Takes note of requests that have ended; None when nobody asked for it."""
     audit_search: AuditSearch | None
@@ -246,11 +236,11 @@ class Host(Protocol):
         """Whether they are, or would be after the next few; asks the disks."""
 
     @property
-    def is_full(self) -> bool:
-        """Whether nothing is taken that needs room: the backend uses more than its quota, for instance."""
+    def mode(self) -> Mode:
+        """What limits this member's writes (``admission``)."""
 
-    def explain_full(self) -> ApiError:
-        """What to answer then."""
+    def explain_mode(self) -> ApiError:
+        """The error for a write that the mode refuses."""
 
     @property
     def standby(self) -> StandbyState:
@@ -273,25 +263,25 @@ class Host(Protocol):
     def used_bytes(self) -> int:
         """Bytes of it in use."""
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         """Replicate and apply one command."""
 
-    def propose_all(self, commands: Sequence[bytes], waiters: Sequence[Waiter]) -> None:
+    def propose_all(self, commands: Sequence[bytes], waiters: Sequence[ResultWaiter]) -> None:
         """Replicate and apply several commands; there has to be a leader."""
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         """Call ``waiter.ready`` when a linearizable read may be answered."""
 
-    def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: Waiter) -> None:
+    def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: ResultWaiter) -> None:
         """Ask the leader about a lease; ``waiter.applied`` gets a ``LeaseAnswer``."""
 
     def new_lease_id(self) -> int:
         """A random id: positive, 63 bits."""
 
-    def change_membership(self, change: MembershipChange, waiter: Waiter) -> None:
+    def change_membership(self, change: MembershipChange, waiter: ReadyWaiter) -> None:
         """Propose one membership change."""
 
-    def transfer_leadership(self, to: MemberId, waiter: Waiter) -> None:
+    def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
         """Hand leadership to another member."""
 
     def export_snapshot(
@@ -377,33 +367,3 @@ def list_reached(host: Host) -> frozenset[MemberId]:
     if progress:
         reached &= {i for i, p in progress.items() if p.is_active or p.was_active}
     return frozenset(i for i in reached if not host.peer_trouble(i))
-
-
-_REJECTIONS: dict[Rejection, ApiError] = {
-    Rejection.NO_LEADER: errors.NO_LEADER,
-    Rejection.LEADER_CHANGED: errors.TIMEOUT,
-    Rejection.OVERLOADED: errors.TOO_MANY_REQUESTS,
-    Rejection.TOO_LARGE: errors.REQUEST_TOO_LARGE,
-    Rejection.REMOVED: errors.STOPPED,
-    Rejection.TRANSFER_FAILED: errors.TIMEOUT_LEADER_TRANSFER,
-}
-_CHANGE_REFUSALS: dict[str, ApiError] = {
-    "member exists": errors.MEMBER_EXISTS,
-    "member was removed": errors.MEMBER_EXISTS,
-    "member not found": errors.MEMBER_NOT_FOUND,
-    "peer URL exists": errors.PEER_URL_EXISTS,
-    "member is not a learner": errors.MEMBER_NOT_LEARNER,
-    "learner is not in sync with the leader": errors.LEARNER_NOT_READY,
-    "too many learners": errors.TOO_MANY_LEARNERS,
-    "last voter": errors.MEMBER_NOT_ENOUGH_STARTED,
-    "another change is in flight": errors.UNHEALTHY_CLUSTER,
-    "the voters that answer would be no quorum": errors.UNHEALTHY_CLUSTER,
-    "a name or URL is too long": errors.BAD_MEMBER_URLS,
-}
-
-
-def error_of(rejection: Rejected) -> ApiError:
-    """The answer that stands for a rejection."""
-    if rejection.reason is Rejection.INVALID_CHANGE:
-        return _CHANGE_REFUSALS.get(rejection.detail, errors.UNHEALTHY_CLUSTER)
-    return _REJECTIONS[rejection.reason]

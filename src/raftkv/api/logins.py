@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError, Code
-from raftkv.api.host import Host, error_of
+from raftkv.api.host import Host
+from raftkv.api.waiters import OnResult, as_error
 from raftkv.replica.codecs.commands import encode_login
-from raftkv.replica.effects import Rejected
 
 NO_PRIVATE_KEY: Final = ApiError(
     Code.UNKNOWN,
@@ -35,27 +35,7 @@ class SimpleLogins:
     def issue(self, name: str, credential_revision: int, answer: Callable[[object], None]) -> None:
         """See ``host.Logins``."""
         command = encode_login(name, credential_revision, self._new_text())
-        self._host.propose(command, _IssueWaiter(answer))
-
-
-class _IssueWaiter:
-    """A login on its way through the log."""
-
-    __slots__ = ("_answer",)
-
-    def __init__(self, answer: Callable[[object], None]) -> None:
-        self._answer = answer
-
-    def applied(self, result: object) -> None:
-        """The token's text, or why there is none."""
-        self._answer(result)
-
-    def ready(self) -> None:
-        """Never called for a write."""
-
-    def rejected(self, rejection: Rejected) -> None:
-        """No result."""
-        self._answer(error_of(rejection))
+        self._host.propose(command, OnResult(answer, as_error(answer)))
 
 
 class Signer(Protocol):

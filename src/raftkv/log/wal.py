@@ -148,6 +148,8 @@ class Wal:
         """(segment number, last index before it) for every segment on disk, in order."""
         self._kept = KeptSegments(directory)
         self._failed: str | None = None
+        self.written_bytes = 0
+        """Since the log was opened."""
 
     # ---- life ------------------------------------------------------------------------
 
@@ -357,6 +359,7 @@ class Wal:
             os.lseek(self._descriptor, self._offset, os.SEEK_SET)
             raise NoSpaceError(f"{self._directory}: no space for {len(data)} bytes") from error
         self._offset += len(data)
+        self.written_bytes += len(data)
 
     def _roll(self) -> None:
         """Go on in a new segment; a small one, when the disk has no room for a whole one.

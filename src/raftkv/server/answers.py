@@ -13,11 +13,11 @@ from itertools import starmap
 from operator import methodcaller
 from typing import Any, Final, TypeVar, cast
 
-from etcdwire.errors import COMPACTED
-from raftkv.api.host import Listener, Waiter
+from etcdwire.errors import COMPACTED, internal_error
+from raftkv.api.host import Listener
 from raftkv.api.v3.watch import WatchStream
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.effects import Rejected
-from raftkv.server.sockets.connection import internal_error
 from raftkv.store.v2.tree import EventV2
 from raftkv.watch.history_v2 import EventWaiter
 from raftkv.watch.hub import Delivery, Watcher
@@ -37,17 +37,17 @@ def notify_applied(waiters: Sequence[object], results: Sequence[object]) -> None
 
 def notify_answered(answers: Iterable[tuple[object, object]]) -> None:
     """Each waiter's question was answered, with this."""
-    _tell(starmap(_applied, cast("Iterable[tuple[Waiter, object]]", answers)))
+    _tell(starmap(_applied, cast("Iterable[tuple[ResultWaiter, object]]", answers)))
 
 
 def notify_ready(waiters: Iterable[object]) -> None:
     """What each of them waits for is there."""
-    _tell(map(_ready, cast("Iterable[Waiter]", waiters)))
+    _tell(map(_ready, cast("Iterable[ReadyWaiter]", waiters)))
 
 
 def notify_rejected(rejection: Rejected) -> None:
     """There is no result for its waiters."""
-    _tell(map(partial(_rejected, rejection), cast("Iterable[Waiter]", rejection.waiters)))
+    _tell(map(partial(_rejected, rejection), cast("Iterable[ReadyWaiter]", rejection.waiters)))
 
 
 def notify_watchers(deliveries: Iterable[Delivery]) -> None:
@@ -89,15 +89,15 @@ def _end(listener: Listener, error: Exception) -> None:
     listener.leave(internal_error(error))
 
 
-def _rejected(rejection: Rejected, waiter: Waiter) -> None:
+def _rejected(rejection: Rejected, waiter: ReadyWaiter) -> None:
     waiter.rejected(rejection)
 
 
-def _applied(waiter: Waiter, result: object) -> None:
+def _applied(waiter: ResultWaiter, result: object) -> None:
     waiter.applied(result)
 
 
-def _ready(waiter: Waiter) -> None:
+def _ready(waiter: ReadyWaiter) -> None:
     waiter.ready()
 
 

@@ -9,12 +9,11 @@ from functools import partial
 from statistics import median
 from typing import Any, Final, Protocol
 
-from etcdwire.errors import RequestError
+from etcdwire.errors import NO_LEADER, RequestError
 from etcdwire.messages import AlarmType
 from raftkv.api.audit.calls import audit_expired
-from raftkv.api.calls import Confirmation, has_confirmed_history
+from raftkv.api.calls import has_confirmed_history, when_current
 from raftkv.api.host import Host, list_reached
-from raftkv.api.v3.lease import KeepAliveStream
 from raftkv.api.v3.watch import WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm, encode_compact, encode_expire
 from raftkv.replica.effects import Rejected
@@ -153,7 +152,7 @@ class Chores:
                 host.call_later(0, self._expire_v2)
 
         self._busy.add("v2")
-        host.read(Confirmation(expire, lambda _: self._busy.discard("v2")))
+        when_current(host, expire, lambda _: self._busy.discard("v2"))
 
     def follow_auth(self) -> None:
         """End calls whose permission is gone: before they are told what was written since.
@@ -220,9 +219,8 @@ class Chores:
             self._led_at_ms = now
         elif now - self._led_at_ms > host.config.election_ms:
             self._led_at_ms = now
-            for stream in list(host.watch_streams):
-                if isinstance(stream, (WatchStream, KeepAliveStream)):
-                    stream.lose_leader()
+            for stream in list(host.streams_needing_leader):
+                stream.finish(NO_LEADER)
         if now >= self._progress_at_ms:
             self._progress_at_ms = now + host.config.progress_ms
             for stream in list(host.watch_streams):
@@ -329,6 +327,6 @@ class OwnWaiter:
         """Done."""
         self.finish()
 
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
+    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
         """Not done; tried again when still needed."""
         self.finish()

@@ -15,21 +15,26 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
+from weakref import WeakSet
 
 from etcdwire.errors import NO_SPACE, ApiError
 from etcdwire.hot import HeaderEncoder
 from raftkv.api import host
+from raftkv.api.admission import NORMAL, Mode
 from raftkv.api.audit.calls import audit_expired
 from raftkv.api.audit.lines import AuditSink
+from raftkv.api.calls import OutStream
 from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
-from raftkv.api.host import Limits, Logins, Recheckable, SnapshotSource, Waiter
+from raftkv.api.host import Limits, Logins, Recheckable, SnapshotSource
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import JwtLogins, SimpleLogins
 from raftkv.api.measures.figures import Figures
 from raftkv.api.services import new_method_counters
 from raftkv.api.turns import Turns
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
@@ -115,6 +120,7 @@ class Driver:
         self.limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
         counters = new_method_counters(are_timed=config.times_calls)
         self.figures = Figures(counters, started_s=time.time(), slow_turn_s=config.slow_turn_s)
+        self.figures.count_log_bytes = partial(getattr, opened.wal, "written_bytes")
         self.headers = HeaderEncoder(self.cluster_id, self.member_id)
         self.machine = opened.machine
         self.machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
@@ -124,6 +130,7 @@ class Driver:
         self.bcrypt_cost = config.bcrypt_cost
         self.lease_ttl_min_s = config.lease_ttl_min_s
         self.watch_streams: set[Recheckable] = set()
+        self.streams_needing_leader: WeakSet[OutStream] = WeakSet()
         self.audit: AuditSink | None = None
         self.audit_search: host.AuditSearch | None = None
         self.samples: host.Samples | None = None
@@ -146,7 +153,7 @@ class Driver:
         self._questions: list[LeaseQuestion] = []
         self._inputs: list[Input] = []
         self._is_scheduled, self._held = False, HeldWrites()
-        self._parked: deque[tuple[float, bytes, Waiter]] = deque()
+        self._parked: deque[tuple[float, bytes, ResultWaiter]] = deque()
         self._notify_fd = os.eventfd(0, os.EFD_NONBLOCK)
         self._log = LogThread(
             opened.wal, self._notify_fd, self.figures.log_sync, self.figures.log_syncs
@@ -452,7 +459,7 @@ class Driver:
 
     # --- requests (api.host.Host) -----------------------------------------------------------
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         """Replicate a command; while there is no leader it waits for up to two elections."""
         if self.replica.leader_id == NO_MEMBER:
             deadline = self.loop.time() + 2 * self.config.election_ms / 1000
@@ -464,7 +471,7 @@ class Driver:
             self._is_scheduled = True
             self.loop.call_soon(self._turn)
 
-    def propose_all(self, commands: Sequence[bytes], waiters: Sequence[Waiter]) -> None:
+    def propose_all(self, commands: Sequence[bytes], waiters: Sequence[ResultWaiter]) -> None:
         """See ``api.host.Host``."""
         self._commands += commands
         self._waiters += waiters
@@ -480,14 +487,14 @@ class Driver:
         if refused := self._held.take_refused(now):
             notify_failed(Rejected(refused, Rejection.OVERLOADED), self.figures)
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         """Answer after a read round."""
         self._reads.append(waiter)
         if not self._is_scheduled:
             self._is_scheduled = True
             self.loop.call_soon(self._turn)
 
-    def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: Waiter) -> None:
+    def ask_lease(self, kind: LeaseAsks, lease_id: int, waiter: ResultWaiter) -> None:
         """Ask the leader; all questions of one turn share a round."""
         self._questions.append(LeaseQuestion(kind, lease_id, waiter))
         self._schedule()
@@ -506,11 +513,11 @@ class Driver:
         """See ``api.host.Host``."""
         return secrets.randbits(62) + 1
 
-    def change_membership(self, change: MembershipChange, waiter: Waiter) -> None:
+    def change_membership(self, change: MembershipChange, waiter: ReadyWaiter) -> None:
         """Propose a change."""
         self.feed(ProposeMembership(change, waiter))
 
-    def transfer_leadership(self, to: MemberId, waiter: Waiter) -> None:
+    def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
         """Hand leadership over."""
         self.feed(TransferLeadership(to, waiter))
 
@@ -583,15 +590,15 @@ class Driver:
         return self._store.is_swamped
 
     @property
-    def is_full(self) -> bool:
-        """Whether the backend used more than its quota at the last commit, or a disk is full."""
-        return (
-            self._store.files.used_bytes > self.limits.quota_bytes
-            or self._space.is_full
-            or self.following.is_beginning
-        )
+    def mode(self) -> Mode:
+        """See ``api.host.Host``. The backend's size is that of its last commit."""
+        if self.following.is_beginning:
+            return Mode.AWAITING_COPY
+        if self._store.files.used_bytes > self.limits.quota_bytes or self._space.is_full:
+            return Mode.FULL
+        return NORMAL
 
-    def explain_full(self) -> ApiError:
+    def explain_mode(self) -> ApiError:
         """See ``api.host.Host``."""
         return self.following.find_refusal(is_ready=self.readiness.is_over) or NO_SPACE.copy()
 

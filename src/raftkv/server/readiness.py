@@ -44,14 +44,11 @@ class Readiness:
             self._is_asking = True
             host.read(self)
 
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
     def ready(self) -> None:
         """This member has applied all that was committed when it asked."""
         self.is_over = True
         self.announce()
 
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
+    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
         """The leader was lost meanwhile: look again."""
         self._is_asking = False

@@ -22,7 +22,7 @@ from etcdwire.protobuf import decode, encode
 from etcdwire.texts.json_v3 import JsonError, dumps, loads
 from kvclient import Client, RequestError, Unavailable
 from kvclient.connections.connection import Connection
-from raftkv.api.services import UNARY_BY_GATEWAY
+from raftkv.api.services import BY_GATEWAY, Unary
 
 HERE = Path(__file__).parent
 RECORDED = HERE / "recorded.json"
@@ -197,8 +197,8 @@ class GrpcServer(Server):
     def ask(
         self, method: str, path: str, body: bytes, content_type: str, token: str = ""
     ) -> tuple[int, dict[str, str], bytes]:
-        known = UNARY_BY_GATEWAY.get(path)
-        if known is None:
+        known = BY_GATEWAY.get(path)
+        if not isinstance(known, Unary):
             return super().ask(method, path, body, content_type, token)
         try:
             request = loads(known.request, body)

@@ -100,6 +100,13 @@ def test_what_dashboards_and_alerts_ask_for_is_there(cluster: Cluster) -> None:
     assert f"grpc_server_handled_total{{{never}}} 0\n" in calls  # alerts count from there
 
 
+def test_every_member_measures_round_trips_and_log_bytes(cluster: Cluster) -> None:
+    name = "etcd_network_peer_round_trip_time_seconds_count"
+    for member in cluster.members:
+        wait_for(lambda url=member.client_url: scrape(url).count(name) == 2, 10, "both are probed")
+        assert member.read_metric("etcd_disk_wal_write_bytes_total") > 0
+
+
 def test_the_number_of_series_does_not_grow_with_keys_or_names(cluster: Cluster) -> None:
     before = len(scrape(cluster.endpoints[0]).splitlines())
     with cluster.client(cluster.endpoints[:1]) as client:

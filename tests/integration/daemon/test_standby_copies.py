@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.following.course import LargeRevisions
 from raftkv.server.following.follower import Follower
@@ -34,7 +34,7 @@ class HeldImport(OneMember):
     def call_soon_threadsafe(self, callback: Callable[..., None], *arguments: object) -> None:
         callback(*arguments)
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         if self.machine.standby.source_id:
             self.has_begun.set()
             self.may_go_on.wait()
@@ -48,7 +48,7 @@ class Restarted(HeldImport):
         super().__init__()
         self.may_go_on.set()
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         if self.machine.standby.phase == Phase.PRIMARY:
             self.apply(encode_standby(StandbyCommand(StandbyOp.BEGIN, source_id=7)))
             number = self.machine.standby.number
@@ -82,7 +82,7 @@ class NearlyFilled(HeldImport):
         number = self.machine.standby.number
         self._log = [StandbyCommand(StandbyOp.COMPLETE, number, source_id=source_id, revision=50)]
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         while self._log:
             self.apply(encode_standby(self._log.pop()))
         super().propose(command, waiter)

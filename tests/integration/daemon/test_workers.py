@@ -155,7 +155,7 @@ def test_the_end_of_a_request_that_is_too_large_is_no_request(tmp_path: Path) ->
                     wire.receive()
                 return wire.session.streams[number].headers[b":status"]
 
-            assert put(bytes(find_body_limit(1000) + 17_000)) == b"413"
+            assert put(bytes(find_body_limit(1000, "/v2/keys/a") + 17_000)) == b"413"
             assert put(b"value=first") == b"201"
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ReadyWaiter
 from raftkv.replica.effects import Effects, Rejection
 from raftkv.replica.inputs import Propose, Read
 from tests.simulation.clusters.machine import KEYS_COUNT, encode_put
@@ -33,7 +33,7 @@ class Operation:
     life: int
     began: int
     is_done: bool = False
-    waiter: Waiter | None = None
+    waiter: ReadyWaiter | None = None
     """What the API waits with, when the request came through it."""
 
 
@@ -90,7 +90,7 @@ class Clients:
     def _compare(self, member: SimulatedMember, operation: Operation) -> None:
         """Read by a transaction of comparisons only."""
 
-        def read(waiter: Waiter) -> None:
+        def read(waiter: ReadyWaiter) -> None:
             operation.waiter = waiter
             member.submit(Read((operation,)))
 

@@ -15,8 +15,9 @@ from etcdwire.errors import ApiError
 from etcdwire.hot import HeaderEncoder
 from etcdwire.messages import Compare, CompareTarget, TxnRequest
 from etcdwire.protobuf import encode
-from raftkv.api.host import Limits, Waiter
+from raftkv.api.host import Limits
 from raftkv.api.v3 import kv as v3_kv
+from raftkv.api.waiters import ReadyWaiter
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
 from tests.kit.one_member import Answer
@@ -39,7 +40,7 @@ class _Call(Answer):
         raise AssertionError(f"a comparison failed: {error}")
 
 
-def compare(read: Callable[[Waiter], None], done: Callable[[], None]) -> None:
+def compare(read: Callable[[ReadyWaiter], None], done: Callable[[], None]) -> None:
     """Send one to a member that reads with ``read``; ``done`` is called with its answer."""
     host: Any = SimpleNamespace(
         limits=Limits(128, 1 << 20, 1 << 30),

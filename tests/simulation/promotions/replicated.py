@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from etcdwire.protobuf import decode
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.chores import OwnWaiter
@@ -33,7 +33,7 @@ PROPOSAL_S = 2.5
 @dataclass(eq=False)
 class Entry:
     command: bytes
-    waiter: Waiter
+    waiter: ReadyWaiter
     sender: Task | None = None
 
     @property
@@ -83,7 +83,7 @@ class Member(Cluster):
         for task in self.tasks:
             self._scheduler.kill(task)
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         assert self.believes_to_lead, "it would come behind what the next leader does"
         self._waiting.append(Entry(command, waiter, self._scheduler.task))
         self._scheduler.later(PROPOSAL_S, partial(self._reject, self._waiting[-1:]))

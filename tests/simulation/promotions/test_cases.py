@@ -14,7 +14,7 @@ from etcdwire import messages as m
 from etcdwire.errors import ApiError
 from etcdwire.protobuf import Message
 from kvclient import Unavailable
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
 from raftkv.server.following import comparison, etcd_stop, lookout, switch
@@ -111,7 +111,7 @@ def test_a_look_ends_no_stop_whose_promotion_may_still_be_committed(
         assert world.task is not None
         world.task.pause()
 
-    def lose_lead(command: bytes, waiter: Waiter) -> None:
+    def lose_lead(command: bytes, waiter: ResultWaiter) -> None:
         logged.append(command)
         waiter.rejected(Rejected((), Rejection.LEADER_CHANGED))
 

@@ -33,7 +33,7 @@ from etcdwire.own_services.standby import SERVICE, is_stop_mark
 from etcdwire.protobuf import Message, decode
 from kvclient import Client, KvClientError, RequestError, Unavailable
 from kvclient.methods.applied_index import TEMPORARY_ROLE
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import VOID, Phase, StandbyCommand, StandbyOp, encode_standby
@@ -94,12 +94,12 @@ class StaleMember(Cluster):
         except Unavailable:
             return None
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         if not self._reads_alone:
             raise Unavailable("no leader")
         waiter.ready()
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         raise Unavailable("no leader")
 
 
@@ -133,7 +133,7 @@ class Leader:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._cluster, name)
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         if self.leader_id == self._cluster.member_id:
             self._cluster.propose(command, waiter)
         else:

@@ -7,8 +7,10 @@ once per request.
 from __future__ import annotations
 
 import logging
+import time
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Callable
 from dataclasses import field
 from typing import Final
 
@@ -57,6 +59,13 @@ class Histogram:
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
+    def __add__(self, other: Histogram) -> Histogram:
+        """Both sets of observations; the bounds must be equal."""
+        both = Histogram(self.bounds)
+        both.counts = [sum(pair) for pair in zip(self.counts, other.counts, strict=True)]
+        both.total = self.total + other.total
+        return both
+
     def note_peak(self, value: float) -> None:
         """Take a value for the samples alone."""
         if value > self.peak:
@@ -69,7 +78,7 @@ class Histogram:
 
 
 class MethodCounter:
-    """Calls of one gRPC method."""
+    """Calls of one gRPC method, over any transport."""
 
     __slots__ = (
         "failed",
@@ -78,7 +87,9 @@ class MethodCounter:
         "method",
         "ok",
         "received",
+        "received_bytes",
         "sent",
+        "sent_bytes",
         "service",
         "started",
     )
@@ -96,15 +107,48 @@ class MethodCounter:
         """Seconds of each call, where somebody asked for them."""
         self.received = self.sent = 0
         """Messages of streams; a unary call has one each way, unless it fails."""
+        self.received_bytes = self.sent_bytes = 0
+        """Of protobuf messages, as etcd counts them: without headers, framing or JSON."""
 
     @property
     def totals(self) -> MethodCounter:
         """Where messages are counted."""
         return self
 
+    def succeed(self, sent_bytes: int = 0) -> None:
+        """A call succeeded."""
+        self.ok += 1
+        self.sent_bytes += sent_bytes
+
     def fail(self, code: Code | int) -> None:
         """A call ended in an error."""
         self.failed[int(code)] = self.failed.get(int(code), 0) + 1
+
+
+class TimedOutcome:
+    """Replaces the counter in one call to measure its duration (``--metrics extensive``)."""
+
+    __slots__ = ("_began_s", "totals")
+
+    def __init__(self, counter: MethodCounter) -> None:
+        self.totals = counter
+        self._began_s = time.monotonic()
+
+    def succeed(self, sent_bytes: int = 0) -> None:
+        self.totals.succeed(sent_bytes)
+        self._end()
+
+    def fail(self, code: Code | int) -> None:
+        self.totals.fail(code)
+        self._end()
+
+    def _end(self) -> None:
+        if self.totals.handling is not None:
+            self.totals.handling.observe(time.monotonic() - self._began_s)
+
+
+Outcome = MethodCounter | TimedOutcome
+"""Where a transport reports how a call ended."""
 
 
 RATED_MAX: Final = 200
@@ -140,6 +184,7 @@ class PeerFigures:
     """One other member, as this one reaches it."""
 
     round_trip: Histogram = field(default_factory=lambda: Histogram(ROUND_TRIP_BUCKETS_S))
+    probes: Histogram = field(default_factory=lambda: Histogram(ROUND_TRIP_BUCKETS_S))
     samples: deque[tuple[float, float]] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
     """(when, seconds of a round trip), the newest last; when is wall-clock seconds."""
     sent_bytes: int = 0
@@ -205,6 +250,7 @@ class Figures:
     log_sync: Histogram = field(default_factory=Histogram)
     log_syncs: deque[float] = field(default_factory=lambda: deque(maxlen=LATEST_MAX))
     """Seconds of the latest syncs of the log, the newest last."""
+    count_log_bytes: Callable[[], int] = field(default_factory=lambda: int)
     backend_commit: Histogram = field(default_factory=Histogram)
     started_s: float = 0.0
     """When the process started: wall clock."""

@@ -35,6 +35,10 @@ class Figure:
     value: Callable[[Host], float]
 
 
+def _count_served(host: Host, method: bytes) -> int:
+    return host.figures.methods[b"/etcdserverpb.KV/" + method].ok
+
+
 FIGURES: Final = (
     Figure(
         "etcd_server_has_leader",
@@ -145,6 +149,24 @@ FIGURES: Final = (
         lambda h: h.figures.deletes + h.machine.count_unflushed(deletions=True),
     ),
     Figure(
+        "etcd_mvcc_range_total",
+        "counter",
+        "Range requests that this member has served.",
+        lambda h: _count_served(h, b"Range") + _count_served(h, b"RangeStream"),
+    ),
+    Figure(
+        "etcd_mvcc_txn_total",
+        "counter",
+        "Transactions that this member has served.",
+        lambda h: _count_served(h, b"Txn"),
+    ),
+    Figure(
+        "etcd_disk_wal_write_bytes_total",
+        "gauge",
+        "Bytes written to the log.",
+        lambda h: h.figures.count_log_bytes(),
+    ),
+    Figure(
         "etcd_debugging_mvcc_keys_total",
         "gauge",
         "Keys that exist.",
@@ -195,14 +217,14 @@ FIGURES: Final = (
     Figure(
         "etcd_network_client_grpc_received_bytes_total",
         "counter",
-        "Bytes received from clients.",
-        lambda h: h.figures.received_bytes,
+        "Bytes of v3 requests, over gRPC and JSON, counted as protobuf.",
+        lambda h: sum(method.received_bytes for method in h.figures.methods.values()),
     ),
     Figure(
         "etcd_network_client_grpc_sent_bytes_total",
         "counter",
-        "Bytes sent to clients.",
-        lambda h: h.figures.sent_bytes,
+        "Bytes of v3 responses, over gRPC and JSON, counted as protobuf.",
+        lambda h: sum(method.sent_bytes for method in h.figures.methods.values()),
     ),
     Figure(
         "raftkv_log_start_index",
@@ -354,10 +376,11 @@ def _alarms(host: Host) -> Iterator[str]:
 def _peers(host: Host) -> Iterator[str]:
     members = host.membership.members
     peers = [(f"{i:x}", p) for i, p in sorted(host.figures.peers.items()) if i in members]
+    trips = [(f'To="{name}",', peer.round_trip + peer.probes) for name, peer in peers]
     yield from _histogram(
         "etcd_network_peer_round_trip_time_seconds",
-        "From a heartbeat of this leader to its answer.",
-        [(f'To="{name}",', peer.round_trip) for name, peer in peers if peer.round_trip.count],
+        "Round trips to a peer: a probe every 30 seconds, and a leader's heartbeats.",
+        [(labels, histogram) for labels, histogram in trips if histogram.count],
     )
     for name, label, text, value in (
         ("sent_bytes", "To", "Bytes sent to a peer.", "sent_bytes"),

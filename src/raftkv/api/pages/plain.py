@@ -24,6 +24,7 @@ from raftkv.api.pages.http import (
     method_not_allowed,
     not_found,
 )
+from raftkv.api.services import BY_GATEWAY
 from raftkv.api.v2 import access as v2_access
 from raftkv.api.v2 import auth as v2_auth
 from raftkv.api.v2 import keys as v2_keys
@@ -65,7 +66,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
     if path.startswith("/v2/"):
         if host.enable_v2 and handle_v2(host, request, reply):
             return
-    elif path.startswith("/v3") and gateway.is_gateway_path(path):
+    elif path in BY_GATEWAY:
         if host.enable_gateway:
             gateway.handle(host, request, reply)
             return
@@ -133,7 +134,7 @@ _PROBES: Final = {
 
 
 class _ProbeAnswer:
-    """One probe under way (``host.Waiter``)."""
+    """One probe under way (``waiters``)."""
 
     __slots__ = ("_checks", "_host", "_is_verbose", "_reply")
 
@@ -144,9 +145,6 @@ class _ProbeAnswer:
         self._reply = reply
         self._checks = checks
         self._is_verbose = is_verbose
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
 
     def ready(self) -> None:
         """A quorum answered."""
@@ -244,9 +242,6 @@ class _HealthWaiter:
         self._figures = figures
         self._reply = reply
         self._part = part
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
 
     def ready(self) -> None:
         """Healthy: a quorum answered."""

@@ -17,8 +17,9 @@ from typing import Final
 from etcdwire.errors import ApiError
 from raftkv.api.access import caller_of, identify, when_caught_up
 from raftkv.api.calls import Identity, propose_as
-from raftkv.api.host import Host, Waiter
+from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest
+from raftkv.api.waiters import OnReady, ResultWaiter
 from raftkv.auth.v2_state import GUEST, ROOT
 from raftkv.replica.codecs.commands import encode_v2_checked
 
@@ -40,6 +41,24 @@ def basic_of(request: HttpRequest) -> tuple[str, str] | None:
         return "", ""
     name, _, password = text.decode("utf-8", "surrogateescape").partition(":")
     return name, password
+
+
+def read_barrier(
+    host: Host,
+    request: HttpRequest,
+    reply: HttpReply,
+    serve: Callable[[Host, HttpRequest, HttpReply], None],
+    waiter: OnReady,
+) -> None:
+    """Wait for a read barrier; if the sender's rights changed meanwhile, ``serve`` it again."""
+
+    def ready() -> None:
+        if is_outdated(host, request):
+            admit(host, request, reply, lambda: serve(host, request, reply))
+        else:
+            waiter.ready()
+
+    host.read(OnReady(ready, waiter.rejected))
 
 
 def admit(host: Host, request: HttpRequest, reply: HttpReply, proceed: Callable[[], None]) -> None:
@@ -74,7 +93,9 @@ def is_outdated(host: Host, request: HttpRequest) -> bool:
     return has_changed or request.checked_at != _revisions(host)
 
 
-def propose_checked(host: Host, request: HttpRequest, command: bytes, waiter: Waiter) -> None:
+def propose_checked(
+    host: Host, request: HttpRequest, command: bytes, waiter: ResultWaiter
+) -> None:
     """Replicate a command with the revision of what was checked."""
     if request.v2_revision is not None:
         command = encode_v2_checked(request.v2_revision, command)

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from typing import Any, Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.json_v3 import JsonError, read_document
-from raftkv.api.calls import demand_keys
+from raftkv.api.admission import Write
+from raftkv.api.calls import check_write
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
-from raftkv.api.v2.access import admit, deny, is_outdated, propose_checked
+from raftkv.api.v2.access import admit, deny, propose_checked, read_barrier
+from raftkv.api.waiters import OnReady, OnResult
 from raftkv.auth.passwords import hash_password
-from raftkv.auth.v2_state import ROOT, V2AuthError, V2AuthOp, is_empty, kv_of
+from raftkv.auth.v2_state import ROOT, V2Auth, V2AuthError, V2AuthOp, is_empty, kv_of
 from raftkv.replica.codecs.commands import encode_v2_auth
 from raftkv.replica.effects import Rejected
 
@@ -49,7 +52,8 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
     elif request.method not in allowed:
         method_not_allowed(reply, ",".join(allowed))
     elif request.method == "GET":
-        host.read(_ReadWaiter(host, request, reply, family, name))
+        waiter = OnReady(partial(_get, host, reply, family, name), partial(_reject, host, reply))
+        read_barrier(host, request, reply, handle, waiter)
     elif family == "enable":
         op = V2AuthOp.ENABLE if request.method == "PUT" else V2AuthOp.DISABLE
         _propose(host, request, reply, op, {})
@@ -134,12 +138,13 @@ def _propose(
     host: Host, request: HttpRequest, reply: HttpReply, op: V2AuthOp, body: dict[str, Any]
 ) -> None:
     try:
-        demand_keys(host)
+        check_write(host, Write.OTHER)
     except ApiError as error:
         _respond(host, reply, 409, {"message": error.message})
         return
     data = json.dumps(body, separators=(",", ":"), sort_keys=True).encode()
-    propose_checked(host, request, encode_v2_auth(op, data), _WriteWaiter(host, request, reply))
+    waiter = OnResult(partial(_applied, host, request, reply), partial(_reject, host, reply))
+    propose_checked(host, request, encode_v2_auth(op, data), waiter)
 
 
 def _respond(host: Host, reply: HttpReply, status: int, document: Any) -> None:
@@ -149,108 +154,42 @@ def _respond(host: Host, reply: HttpReply, status: int, document: Any) -> None:
     reply.respond(status, (JSON, (b"X-Etcd-Cluster-Id", b"%x" % host.cluster_id)), body)
 
 
-class _WriteWaiter:
-    """A change under way."""
-
-    __slots__ = ("_host", "_reply", "_request")
-
-    def __init__(self, host: Host, request: HttpRequest, reply: HttpReply) -> None:
-        self._host = host
-        self._request = request
-        self._reply = reply
-
-    def applied(self, result: object) -> None:
-        """Answer."""
-        if isinstance(result, V2AuthError):
-            _respond(self._host, self._reply, result.status, {"message": result.message})
-        elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
-            host, request, reply = self._host, self._request, self._reply
-            admit(host, request, reply, lambda: handle(host, request, reply))
-        elif isinstance(result, ApiError):
-            deny(self._reply)
-        else:
-            assert isinstance(result, tuple)
-            _respond(self._host, self._reply, *result)
-
-    def ready(self) -> None:
-        """Never called for a write."""
-
-    def rejected(self, rejection: Rejected) -> None:
-        """No result."""
-        _respond(
-            self._host, self._reply, 503, {"message": f"etcdserver: {rejection.reason.value}"}
-        )
+def _reject(host: Host, reply: HttpReply, rejection: Rejected) -> None:
+    _respond(host, reply, 503, {"message": f"etcdserver: {rejection.reason.value}"})
 
 
-class _ReadWaiter:
-    """A question under way: linearizable."""
+def _applied(host: Host, request: HttpRequest, reply: HttpReply, result: object) -> None:
+    if isinstance(result, V2AuthError):
+        _respond(host, reply, result.status, {"message": result.message})
+    elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
+        admit(host, request, reply, lambda: handle(host, request, reply))
+    elif isinstance(result, ApiError):
+        deny(reply)
+    else:
+        assert isinstance(result, tuple)
+        _respond(host, reply, *result)
 
-    __slots__ = ("_family", "_host", "_name", "_reply", "_request")
 
-    def __init__(
-        self, host: Host, request: HttpRequest, reply: HttpReply, family: str, name: str
-    ) -> None:
-        self._host = host
-        self._request = request
-        self._reply = reply
-        self._family = family
-        self._name = name
+def _get(host: Host, reply: HttpReply, family: str, name: str) -> None:
+    _respond(host, reply, *_describe(host.machine.v2_auth, family, name))
 
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
 
-    def ready(self) -> None:
-        """Answer, with the rights of now."""
-        host, request, reply = self._host, self._request, self._reply
-        if is_outdated(host, request):
-            admit(host, request, reply, lambda: handle(host, request, reply))
-        else:
-            self._answer()
+def _describe(state: V2Auth, family: str, name: str) -> tuple[int, Any]:
+    """Return the status and the document for a GET."""
+    if family == "enable":
+        return 200, {"enabled": state.enabled}
+    if family == "users" and not name:
+        return 200, {"users": [_user(state, user) for user in sorted(state.users)] or None}
+    if not name:
+        return 200, {"roles": [state.role(role) for role in sorted({*state.roles, ROOT})]}
+    if family == "users" and name not in state.users:
+        return 404, {"message": f"auth: User {name} does not exist."}
+    for role in state.roles_of(name) if family == "users" else [name]:
+        if state.role(role) is None:
+            return 404, {"message": f"auth: Role {role} does not exist."}
+    return 200, _user(state, name) if family == "users" else state.role(name)
 
-    def _answer(self) -> None:
-        state = self._host.machine.v2_auth
-        name = self._name
-        if self._family == "enable":
-            _respond(self._host, self._reply, 200, {"enabled": state.enabled})
-        elif self._family == "users" and not name:
-            users = [self._user(user) for user in sorted(state.users)]
-            _respond(self._host, self._reply, 200, {"users": users or None})
-        elif self._family == "users":
-            self._one_user()
-        elif not name:
-            roles = [state.role(role) for role in sorted({*state.roles, ROOT})]
-            _respond(self._host, self._reply, 200, {"roles": roles})
-        else:
-            role = state.role(name)
-            if role is None:
-                _respond(
-                    self._host, self._reply, 404, {"message": f"auth: Role {name} does not exist."}
-                )
-            else:
-                _respond(self._host, self._reply, 200, role)
 
-    def _one_user(self) -> None:
-        state, name = self._host.machine.v2_auth, self._name
-        if name not in state.users:
-            _respond(
-                self._host, self._reply, 404, {"message": f"auth: User {name} does not exist."}
-            )
-            return
-        for role in state.roles_of(name):
-            if state.role(role) is None:
-                _respond(
-                    self._host, self._reply, 404, {"message": f"auth: Role {role} does not exist."}
-                )
-                return
-        _respond(self._host, self._reply, 200, self._user(name))
-
-    def _user(self, name: str) -> dict[str, Any]:
-        state = self._host.machine.v2_auth
-        roles = [found for role in state.roles_of(name) if (found := state.role(role))]
-        return {"user": name, "roles": roles} if roles else {"user": name}
-
-    def rejected(self, rejection: Rejected) -> None:
-        """No result."""
-        _respond(
-            self._host, self._reply, 503, {"message": f"etcdserver: {rejection.reason.value}"}
-        )
+def _user(state: V2Auth, name: str) -> dict[str, Any]:
+    roles = [found for role in state.roles_of(name) if (found := state.role(role))]
+    return {"user": name, "roles": roles} if roles else {"user": name}

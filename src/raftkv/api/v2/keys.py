@@ -12,10 +12,12 @@ from typing import Final
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.forms import FormError, parse_form
 from etcdwire.texts.json_v2 import NodeTexts, encode_error
+from raftkv.api.admission import NORMAL, REFUSED, Write
 from raftkv.api.calls import UNREAD_BYTES_MAX
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
 from raftkv.api.v2 import access as v2_access
+from raftkv.api.waiters import OnReady
 from raftkv.auth.v2_state import GUEST
 from raftkv.replica.codecs.commands import CommandV2, MethodV2, encode_set, encode_v2
 from raftkv.replica.effects import Rejected, Rejection
@@ -70,7 +72,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, read_in: int =
         _answer_get(host, reply, Parameters(_clean(request.path)))
         return
     usual = _read_set(request)
-    if usual is not None and not host.is_full:
+    if usual is not None and host.mode is NORMAL:
         host.propose(
             encode_set(*usual, host.now_ms), _WriteWaiter(host, reply, request, no_value=False)
         )
@@ -89,8 +91,8 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, read_in: int =
     if request.method in ("GET", "HEAD"):
         _get(host, request, reply, parameters)
         return
-    if host.is_full and request.method != "DELETE":
-        full = V2Error(e.RAFT_INTERNAL, host.explain_full().message)
+    if request.method != "DELETE" and Write.GROWS in REFUSED[host.mode]:
+        full = V2Error(e.RAFT_INTERNAL, host.explain_mode().message)
         _respond_error(host, reply, full, host.machine.tree.index)
         return
     if parameters.ttl_s is not None and read_in != host.term:
@@ -98,7 +100,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, read_in: int =
         # tells that a machine was paused with its clocks, or that another member leads since.
         # The times of a former leader are ignored, so its answer does not count.
         go_on = partial(handle, host, request, reply, read_in=host.term)
-        host.read(_ReadWaiter(host, request, reply, go_on))
+        _when_current(host, request, reply, go_on)
         return
     command = encode_v2(_to_command(host, request.method, parameters))
     waiter = _WriteWaiter(host, reply, request, no_value=parameters.no_value)
@@ -285,7 +287,7 @@ def _to_command(host: Host, method: str, p: Parameters) -> CommandV2:
 
 def _get(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> None:
     if p.quorum:  # as in etcd it beats "wait": the answer is what there is
-        host.read(_ReadWaiter(host, request, reply, partial(_answer_get, host, reply, p)))
+        _when_current(host, request, reply, partial(_answer_get, host, reply, p))
     elif not p.wait:
         _answer_get(host, reply, p)
     elif reply.is_open:  # else the client left while its login was checked
@@ -437,41 +439,16 @@ class _WriteWaiter:
         else:
             raise TypeError(f"result {result!r} of a v2 write")
 
-    def ready(self) -> None:
-        """Never called for a write."""
-
     def rejected(self, rejection: Rejected) -> None:
         """Answer that there is no result."""
         _respond_rejection(self._host, self._reply, rejection)
 
 
-class _ReadWaiter:
-    """A request that goes on once this member is up to date."""
-
-    __slots__ = ("_go_on", "_host", "_reply", "_request")
-
-    def __init__(
-        self, host: Host, request: HttpRequest, reply: HttpReply, go_on: Callable[[], None]
-    ) -> None:
-        self._host = host
-        self._request = request
-        self._reply = reply
-        self._go_on = go_on
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Go on, with the rights of now."""
-        host, request, reply = self._host, self._request, self._reply
-        if v2_access.is_outdated(host, request):
-            v2_access.admit(host, request, reply, lambda: handle(host, request, reply))
-        else:
-            self._go_on()
-
-    def rejected(self, rejection: Rejected) -> None:
-        """Answer that there is no result."""
-        _respond_rejection(self._host, self._reply, rejection)
+def _when_current(
+    host: Host, request: HttpRequest, reply: HttpReply, go_on: Callable[[], None]
+) -> None:
+    waiter = OnReady(go_on, partial(_respond_rejection, host, reply))
+    v2_access.read_barrier(host, request, reply, handle, waiter)
 
 
 def _headers(host: Host, index: int) -> tuple[tuple[bytes, bytes], ...]:

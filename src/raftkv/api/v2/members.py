@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from etcdwire.errors import (
@@ -13,7 +14,7 @@ from etcdwire.errors import (
     PEER_URL_EXISTS,
     ApiError,
 )
-from raftkv.api.host import Host, error_of
+from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, NO_SNIFF, TEXT, HttpReply, HttpRequest, method_not_allowed
 from raftkv.api.v2 import access as v2_access
 from raftkv.api.v3.cluster import (
@@ -21,6 +22,7 @@ from raftkv.api.v3.cluster import (
     check_quorum_after_remove,
     known_members,
 )
+from raftkv.api.waiters import OnReady, error_of
 from raftkv.member_ids import parse_peer_urls
 from raftkv.replica.effects import Rejected
 from raftkv.values import Member, MemberId, MembershipChange, MembershipChangeKind
@@ -204,70 +206,19 @@ def _change(
     done: Callable[[], None],
 ) -> None:
     """Also while auth is off here: this member may lag behind its beginning."""
-    host.read(_Confirmation(host, request, reply, change, _ChangeToken(host, reply, done)))
+    rejected = partial(_reject, host, reply)
+    propose = partial(host.change_membership, change, OnReady(done, rejected))
+    v2_access.read_barrier(host, request, reply, handle, OnReady(propose, rejected))
 
 
-class _Confirmation:
-    """Waits until this member knows of the latest rights (see ``calls.confirm_rights``)."""
-
-    __slots__ = ("_change", "_host", "_reply", "_request", "_token")
-
-    def __init__(
-        self,
-        host: Host,
-        request: HttpRequest,
-        reply: HttpReply,
-        change: MembershipChange,
-        token: _ChangeToken,
-    ) -> None:
-        self._host = host
-        self._request = request
-        self._reply = reply
-        self._change = change
-        self._token = token
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def ready(self) -> None:
-        """Make the change, unless the sender's rights have changed."""
-        host, request, reply = self._host, self._request, self._reply
-        if v2_access.is_outdated(host, request):
-            v2_access.admit(host, request, reply, lambda: handle(host, request, reply))
-        else:
-            host.change_membership(self._change, self._token)
-
-    def rejected(self, rejection: Rejected) -> None:
-        """No leader confirmed it."""
-        self._token.rejected(rejection)
-
-
-class _ChangeToken:
-    """A membership change under way."""
-
-    __slots__ = ("_done", "_host", "_reply")
-
-    def __init__(self, host: Host, reply: HttpReply, done: Callable[[], None]) -> None:
-        self._host = host
-        self._reply = reply
-        self._done = done
-
-    def applied(self, result: object) -> None:
-        """Never called for a change."""
-
-    def ready(self) -> None:
-        """It took effect."""
-        self._done()
-
-    def rejected(self, rejection: Rejected) -> None:
-        """It did not."""
-        error = error_of(rejection)
-        if error in (PEER_URL_EXISTS, MEMBER_EXISTS):
-            _error(self._host, self._reply, 409, "membership: peerURL exists")
-        elif error == MEMBER_NOT_FOUND:
-            _error(self._host, self._reply, 404, str(error))
-        else:
-            _error(self._host, self._reply, 500, str(error))
+def _reject(host: Host, reply: HttpReply, rejection: Rejected) -> None:
+    error = error_of(rejection)
+    if error in (PEER_URL_EXISTS, MEMBER_EXISTS):
+        _error(host, reply, 409, "membership: peerURL exists")
+    elif error == MEMBER_NOT_FOUND:
+        _error(host, reply, 404, str(error))
+    else:
+        _error(host, reply, 500, str(error))
 
 
 def _cluster_header(host: Host) -> tuple[bytes, bytes]:

@@ -11,8 +11,8 @@ from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire.errors import ApiError
 from etcdwire.hot import encode_field
-from etcdwire.protobuf import Message, decode_request, encode
-from raftkv.api.calls import Call, ReadWaiter, read
+from etcdwire.protobuf import decode_request, encode
+from raftkv.api.calls import Call, when_current
 from raftkv.api.host import Host
 from raftkv.api.v3.auth_changes import propose_change
 from raftkv.auth.passwords import hash_password
@@ -124,26 +124,10 @@ def _header(host: Host) -> m.ResponseHeader:
     return m.ResponseHeader(host.cluster_id, host.member_id, host.machine.kv.revision, host.term)
 
 
-def _read(host: Host, call: Call, build: Callable[[], Message]) -> None:
-    def answer(call: Call) -> None:
-        try:
-            body = encode(build())
-        except ApiError as error:
-            call.fail(error)
-            return
-        call.ok(body)
-
-    read(host, call, answer)
-
-
 def status(host: Host, call: Call, data: bytes) -> None:  # noqa: ARG001 - as all handlers
     """AuthStatus (of etcd 3.5)."""
-
-    def answer(call: Call) -> None:
-        auth = host.machine.auth
-        call.ok(encode(ma.AuthStatusResponse(_header(host), auth.enabled, auth.revision)))
-
-    host.read(ReadWaiter(call, answer))
+    auth = host.machine.auth
+    call.ok(encode(ma.AuthStatusResponse(_header(host), auth.enabled, auth.revision)))
 
 
 def user_get(host: Host, call: Call, data: bytes) -> None:
@@ -152,23 +136,15 @@ def user_get(host: Host, call: Call, data: bytes) -> None:
     identity = call.identity
     if identity is not None and not identity.rights.is_root and identity.name != name:
         raise errors.PERMISSION_DENIED.copy()
-
-    def build() -> Message:
-        user = host.machine.auth.users.get(name)
-        if user is None:
-            raise errors.USER_NOT_FOUND.copy()
-        return ma.AuthUserGetResponse(_header(host), user.roles)
-
-    _read(host, call, build)
+    user = host.machine.auth.users.get(name)
+    if user is None:
+        raise errors.USER_NOT_FOUND.copy()
+    call.ok(encode(ma.AuthUserGetResponse(_header(host), user.roles)))
 
 
 def user_list(host: Host, call: Call, data: bytes) -> None:  # noqa: ARG001 - as all handlers
     """UserList."""
-    _read(
-        host,
-        call,
-        lambda: ma.AuthUserListResponse(_header(host), sorted(host.machine.auth.users)),
-    )
+    call.ok(encode(ma.AuthUserListResponse(_header(host), sorted(host.machine.auth.users))))
 
 
 def role_get(host: Host, call: Call, data: bytes) -> None:
@@ -182,24 +158,16 @@ def role_get(host: Host, call: Call, data: bytes) -> None:
         and not auth.has_role(identity.name, name)
     ):
         raise errors.PERMISSION_DENIED.copy()
-
-    def build() -> Message:
-        role = host.machine.auth.roles.get(name)
-        if role is None:
-            raise errors.ROLE_NOT_FOUND.copy()
-        permissions = [_EVERYTHING] if name == ROOT else role.keyPermission
-        return ma.AuthRoleGetResponse(_header(host), permissions)
-
-    _read(host, call, build)
+    role = auth.roles.get(name)
+    if role is None:
+        raise errors.ROLE_NOT_FOUND.copy()
+    permissions = [_EVERYTHING] if name == ROOT else role.keyPermission
+    call.ok(encode(ma.AuthRoleGetResponse(_header(host), permissions)))
 
 
 def role_list(host: Host, call: Call, data: bytes) -> None:  # noqa: ARG001 - as all handlers
     """RoleList."""
-    _read(
-        host,
-        call,
-        lambda: ma.AuthRoleListResponse(_header(host), sorted(host.machine.auth.roles)),
-    )
+    call.ok(encode(ma.AuthRoleListResponse(_header(host), sorted(host.machine.auth.roles))))
 
 
 # --- logins ---------------------------------------------------------------------------------
@@ -226,7 +194,7 @@ class _Login:
         self._is_given_up = False
 
     def begin(self) -> None:
-        self._host.read(ReadWaiter(self._call, lambda _: self._check()))
+        when_current(self._host, self._check, self._call.fail)
 
     def _check(self) -> None:
         host, auth = self._host, self._host.machine.auth

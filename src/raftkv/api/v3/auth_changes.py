@@ -10,8 +10,10 @@ from typing import Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, TOO_MANY_REQUESTS, ApiError
 from raftkv.api.access import GuardedCall
-from raftkv.api.calls import Call, LongCall, WriteWaiter, demand_keys, propose, propose_as
-from raftkv.api.host import Host, error_of
+from raftkv.api.admission import Write
+from raftkv.api.calls import Call, LongCall, WriteWaiter, check_write, propose, propose_as
+from raftkv.api.host import Host
+from raftkv.api.waiters import error_of
 from raftkv.replica.effects import Rejected
 
 WAITING_MAX: Final = 5000
@@ -21,7 +23,7 @@ WAITING_MAX: Final = 5000
 def propose_change(host: Host, call: Call, command: bytes) -> None:
     """Replicate a change behind those that wait at this member, and answer with the result."""
     try:
-        demand_keys(host)
+        check_write(host, Write.OTHER)
     except ApiError as error:  # not raised: a password's hash arrives outside the handler
         call.fail(error)
         return
@@ -37,7 +39,7 @@ def propose_change(host: Host, call: Call, command: bytes) -> None:
 
 
 class _Change:
-    """One that waits or is under way (``host.AuthChange``, ``host.Waiter``)."""
+    """One that waits or is under way (``host.AuthChange``, ``waiters``)."""
 
     __slots__ = ("_call", "_command", "_host", "_waiting")
 
@@ -64,9 +66,6 @@ class _Change:
             self._host.call_later(0, self.begin)
         else:
             self._end(result)
-
-    def ready(self) -> None:
-        """Never called for a write."""
 
     def rejected(self, rejection: Rejected) -> None:
         """There is no result. Those that wait end too, as if they had been proposed with this one.

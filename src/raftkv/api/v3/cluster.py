@@ -9,9 +9,9 @@ from etcdwire import errors
 from etcdwire import messages as m
 from etcdwire.protobuf import Message, decode_request, encode
 from raftkv.api.calls import Call, confirm_rights, read
-from raftkv.api.host import Host, error_of, list_reached
+from raftkv.api.host import Host, list_reached
+from raftkv.api.waiters import OnReady, as_error
 from raftkv.member_ids import make_member_id, parse_peer_urls
-from raftkv.replica.effects import Rejected
 from raftkv.replica.members.levels import WAITING_VOTERS
 from raftkv.values import Member, MemberId, MembershipChange, MembershipChangeKind
 
@@ -83,7 +83,7 @@ def member_add(
             )
             return m.MemberAddResponse(header(host), added, wire_members(host))
 
-        host.change_membership(change, ChangeToken(call, response))
+        host.change_membership(change, _respond_when_done(call, response))
 
     confirm_rights(host, call, add)
 
@@ -135,30 +135,13 @@ def _change(
     def change() -> None:
         if kind is MembershipChangeKind.REMOVE:
             check_quorum_after_remove(host, member.member_id)
-        host.change_membership(MembershipChange(kind, member), ChangeToken(call, response))
+        host.change_membership(MembershipChange(kind, member), _respond_when_done(call, response))
 
     confirm_rights(host, call, change)
 
 
-class ChangeToken:
-    """A membership change under way."""
-
-    __slots__ = ("_call", "_response")
-
-    def __init__(self, call: Call, response: Callable[[], Message]) -> None:
-        self._call = call
-        self._response = response
-
-    def applied(self, result: object) -> None:
-        """Never called for a change."""
-
-    def ready(self) -> None:
-        """It took effect."""
-        self._call.ok(encode(self._response()))
-
-    def rejected(self, rejection: Rejected) -> None:
-        """It did not."""
-        self._call.fail(error_of(rejection))
+def _respond_when_done(call: Call, response: Callable[[], Message]) -> OnReady:
+    return OnReady(lambda: call.ok(encode(response())), as_error(call.fail))
 
 
 def check_urls(urls: Collection[str]) -> tuple[str, ...]:

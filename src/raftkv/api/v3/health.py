@@ -12,9 +12,9 @@ from typing import Final
 from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError, Code
 from etcdwire.protobuf import Message, decode, encode, of
-from raftkv.api.calls import Call
+from raftkv.api.access import Caller
+from raftkv.api.calls import Call, OutStream, StreamHandler
 from raftkv.api.host import Host
-from raftkv.api.v3.maintenance import OutStream
 
 SERVICE: Final = b"/grpc.health.v1.Health/"
 
@@ -48,8 +48,13 @@ def check(_: Host, call: Call, data: bytes) -> None:
         call.ok(encode(HealthCheckResponse(Status.SERVING)))
 
 
-def watch(stream: OutStream, data: bytes) -> None:
-    """Tell how it is, and how it will be: it stays so until the stream ends with the member."""
-    is_unknown = bool(decode(HealthCheckRequest, data).service)
-    status = Status.SERVICE_UNKNOWN if is_unknown else Status.SERVING
-    stream.send(encode(HealthCheckResponse(status)))
+class HealthStream(StreamHandler):
+    """One Watch call. The status stays the same until the member stops."""
+
+    def __init__(self, _host: Host, stream: OutStream, _caller: Caller) -> None:
+        self._stream = stream
+
+    def receive(self, data: bytes) -> None:
+        is_unknown = bool(decode(HealthCheckRequest, data).service)
+        status = Status.SERVICE_UNKNOWN if is_unknown else Status.SERVING
+        self._stream.send(encode(HealthCheckResponse(status)))

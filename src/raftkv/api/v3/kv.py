@@ -19,21 +19,23 @@ from etcdwire.messages import (
 from etcdwire.protobuf import TooDeepError, decode_request
 from etcdwire.usual_txn import UsualTxn, read_usual_txn
 from raftkv.api import limits
+from raftkv.api.admission import Write
 from raftkv.api.audit.lines import AuditedRequest
 from raftkv.api.calls import (
     AlteredCall,
     Call,
     LongCall,
     WriteWaiter,
-    demand_keys,
+    check_write,
     is_unidentified,
     propose,
     propose_as,
     read,
 )
 from raftkv.api.freshness import parse_age
-from raftkv.api.host import Host, error_of
+from raftkv.api.host import Host
 from raftkv.api.v3 import large_ranges
+from raftkv.api.waiters import error_of
 from raftkv.auth import policy
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.replica.effects import Rejected
@@ -52,6 +54,7 @@ from raftkv.store.txn import (
 PUT_COMMAND = bytes((CommandKind.PUT,))
 _DELETE_RANGE = bytes((CommandKind.DELETE_RANGE,))
 _TXN = bytes((CommandKind.TXN,))
+_GROWS = Write.GROWS
 SERIALIZABLE = b"\x38\x01"
 """Field 7 of a ``RangeRequest``. Behind the message, where the last value of a field counts."""
 
@@ -72,7 +75,7 @@ def accept_put(host: Host, call: Call, data: bytes) -> bytes:
     if call.identity is not None:
         policy.check_put(call.identity.rights, request)
     _check_size(host, data)
-    _check_quota(host)
+    check_write(host, _GROWS)
     return request.key
 
 
@@ -83,7 +86,7 @@ def delete_range(host: Host, call: Call, data: bytes) -> None:
     if call.identity is not None:
         policy.check_delete(call.identity.rights, request)
     _check_size(host, data)
-    demand_keys(host)
+    check_write(host, Write.OTHER)
     propose(host, call, _DELETE_RANGE + data)
 
 
@@ -121,7 +124,7 @@ def compact(host: Host, call: Call, data: bytes) -> None:
         raise errors.COMPACTED.copy()
     if call.identity is not None and not call.identity.rights.has_all_keys:
         raise errors.PERMISSION_DENIED.copy()
-    demand_keys(host)
+    check_write(host, Write.OTHER)
     answered = call
     if request.physical:  # answered once the rows are gone
         answered = AlteredCall(call, lambda body: host.when_forgotten(lambda: call.ok(body)))
@@ -163,9 +166,7 @@ def txn(host: Host, call: Call, data: bytes) -> None:
         elif operation.request_range is not None and operation.request_range.revision < 0:
             raise errors.COMPACTED.copy()
     if has_puts or has_deletes:
-        if has_puts:
-            _check_quota(host)
-        demand_keys(host)
+        check_write(host, _GROWS if has_puts else Write.OTHER)
         command = _TXN + data
         if is_short:
             host.machine.expect(command, request)
@@ -230,9 +231,7 @@ def _answer_reads(host: Host, client: int, request: TxnRequest, call: Call) -> N
 
 def _propose_usual_txn(host: Host, call: Call, data: bytes, usual: UsualTxn) -> None:
     _check_size(host, data)
-    if usual[3]:
-        _check_quota(host)
-    demand_keys(host)
+    check_write(host, _GROWS if usual[3] else Write.OTHER)
     command = _TXN + data
     host.machine.expect(command, usual)
     propose(host, call, command)
@@ -259,9 +258,6 @@ class _RangeWaiter:
         self._client = host.turns.client
         self._call = call
         self._request = request
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
 
     def ready(self) -> None:
         """Answer."""
@@ -338,12 +334,3 @@ def _answer_many(host: Host, client: int, request: RangeRequest, call: Call) -> 
 def _check_size(host: Host, data: bytes) -> None:
     if len(data) > host.limits.max_request_bytes:
         raise errors.REQUEST_TOO_LARGE.copy()
-
-
-def _check_quota(host: Host) -> None:
-    """Refuse what would grow a full store; deletions go on.
-
-    An alarm refuses it in the log: this member may not know yet that one was raised, or ended.
-    """
-    if host.is_full:
-        raise host.explain_full()

@@ -15,12 +15,18 @@ from etcdwire.data_classes import changeable
 from etcdwire.errors import TIMEOUT, ApiError, Code, RequestError
 from etcdwire.hot import encode_field
 from etcdwire.messages import RangeRequest, SortOrder
-from etcdwire.protobuf import DecodeError, decode_request
+from etcdwire.protobuf import decode_request
 from raftkv.api import limits
 from raftkv.api.access import Caller, Level, admit
-from raftkv.api.calls import Call, LongCall, ReadWaiter, find_stale_refusal
+from raftkv.api.calls import (
+    Call,
+    LongCall,
+    OutStream,
+    StreamHandler,
+    find_stale_refusal,
+    when_current,
+)
 from raftkv.api.host import Host
-from raftkv.api.v3.maintenance import OutStream
 from raftkv.auth import policy
 from raftkv.store.range_walk import walk
 from raftkv.store.ranges import has_revision_filters
@@ -224,7 +230,7 @@ def _check_streamed(request: RangeRequest) -> None:
         raise RequestError(Code.UNIMPLEMENTED, text)
 
 
-class RangeStream:
+class RangeStream(StreamHandler):
     """One RangeStream call."""
 
     def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
@@ -232,20 +238,12 @@ class RangeStream:
         self._stream = stream
         self._caller = caller
         self._client = host.turns.client
-        self.identity = None
 
     def receive(self, data: bytes) -> None:
         """The one RangeRequest."""
-        try:
-            request = decode_request(RangeRequest, data)
-            check_range(request)
-            _check_streamed(request)
-        except DecodeError as error:
-            self._stream.finish(RequestError(Code.INTERNAL, f"grpc: {error}"))
-            return
-        except ApiError as error:
-            self._stream.finish(error)
-            return
+        request = decode_request(RangeRequest, data)
+        check_range(request)
+        _check_streamed(request)
         if request.serializable:
             self._admit(request, self._begin)
         else:
@@ -263,21 +261,8 @@ class RangeStream:
 
     def _confirm(self, request: RangeRequest) -> None:
         """Check once more when this member is up to date: rights may be gone, like old values."""
-        self._host.read(ReadWaiter(self, lambda _: self._admit(request, self._begin)))
-
-    def on_close(self, callback: Callable[[], None] | None) -> None:
-        """Not needed: the stream says whether it is open."""
-
-    def ok(self, body: bytes) -> None:
-        """Send the one message of an answer."""
-        self._stream.send(body)
-
-    def begin(self, length: int) -> None:
-        """Never called: the answer is many messages."""
-
-    def fail(self, error: ApiError) -> None:
-        """End with an error."""
-        self._stream.finish(error)
+        admit_again = partial(self._admit, request, self._begin)
+        when_current(self._host, admit_again, self._stream.finish)
 
     def _begin(self, request: RangeRequest) -> None:
         host, stream = self._host, self._stream

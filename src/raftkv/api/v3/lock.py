@@ -28,16 +28,16 @@ from raftkv.api.calls import (
     UNREAD_BYTES_MAX,
     BodyWriter,
     Call,
-    Confirmation,
     GatheredBody,
     Identity,
+    OutStream,
+    StreamHandler,
     find_stale_refusal,
-    read,
+    when_current,
 )
 from raftkv.api.host import Host
 from raftkv.api.v3 import kv as v3_kv
 from raftkv.api.v3 import lease as v3_lease
-from raftkv.api.v3.maintenance import OutStream
 from raftkv.store.ranges import answer_range
 from raftkv.watch.hub import Delivery, Watcher
 
@@ -243,7 +243,7 @@ class _Candidacy:
     def _check_if_waiting(self) -> None:
         """Confirm with the leader first: a member that lags may not know that the place is lost."""
         if self._watchers:
-            self._host.read(Confirmation(self._confirmed, self._unconfirmed))
+            when_current(self._host, self._confirmed, self._unconfirmed)
 
     def _confirmed(self) -> None:
         if not self._watchers:
@@ -439,19 +439,13 @@ def leader(host: Host, call: Call, data: bytes) -> None:
     identity = call.identity
     if identity is not None and not identity.rights.may_read(prefix, prefix_end(prefix)):
         raise PERMISSION_DENIED.copy()
-
-    def answer(call: Call) -> None:
-        if (refusal := find_stale_refusal(host)) is not None:
-            call.fail(refusal)
-        elif (found := _first(host, prefix)) is None:
-            call.fail(_NO_LEADER)
-        else:
-            call.ok(encode(ml.LeaderResponse(_header(host), found)))
-
-    read(host, call, answer)
+    found = _first(host, prefix)
+    if found is None:
+        raise _NO_LEADER.copy()
+    call.ok(encode(ml.LeaderResponse(_header(host), found)))
 
 
-class Observation:
+class Observation(StreamHandler):
     """One Observe call: every leader, and every value that it proclaims."""
 
     def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
@@ -461,12 +455,19 @@ class Observation:
         self._watcher: Watcher | None = None
         self._shown = m.KeyValue()
         """What was sent last."""
+        self._user = ""
+        """Like a watch, the call outlives the token that opened it, but not the user's right."""
         host.watch_streams.add(self)
 
     def receive(self, data: bytes) -> None:
         """The one LeaderRequest."""
         prefix = decode_request(ml.LeaderRequest, data).name + b"/"
-        self._host.read(Confirmation(lambda: self._begin(prefix), self._stream.finish))
+        self._note_user()
+        when_current(self._host, lambda: self._begin(prefix), self._stream.finish)
+
+    def _note_user(self) -> None:
+        if self._host.machine.auth.enabled and not self._user:
+            self._user = identify(self._host, self._caller).name
 
     def _begin(self, prefix: bytes) -> None:
         if not self._stream.is_open:
@@ -496,7 +497,9 @@ class Observation:
         if watcher is None or not host.machine.auth.enabled:
             return
         try:
-            if not identify(host, self._caller).rights.may_read(watcher.key, watcher.range_end):
+            self._note_user()
+            rights = host.machine.auth.rights_of(self._user)
+            if rights is None or not rights.may_read(watcher.key, watcher.range_end):
                 raise PERMISSION_DENIED.copy()
         except ApiError as error:
             self._stream.finish(error)

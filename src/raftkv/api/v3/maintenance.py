@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from etcdwire import errors
 from etcdwire import messages as m
@@ -20,10 +20,10 @@ from raftkv.api.calls import (
     propose,
     read,
 )
-from raftkv.api.host import Host, error_of
+from raftkv.api.host import Host
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION, STORAGE_VERSION
+from raftkv.api.waiters import OnReady, as_error
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
-from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import describe
 from raftkv.store.upkeep.hashes import KeyValueHash
 from raftkv.values import NO_MEMBER, MemberId
@@ -203,52 +203,7 @@ def move_leader(host: Host, call: Call, data: bytes) -> None:
     if request.targetID not in host.membership.voters:
         raise errors.BAD_LEADER_TRANSFEREE.copy()
     target = MemberId(request.targetID)
-    transfer = partial(host.transfer_leadership, target, _TransferToken(host, call))
-    confirm_rights(host, call, transfer)
-
-
-class _TransferToken:
-    """A leadership transfer under way."""
-
-    __slots__ = ("_call", "_host")
-
-    def __init__(self, host: Host, call: Call) -> None:
-        self._host = host
-        self._call = call
-
-    def applied(self, result: object) -> None:
-        """Never called for a transfer."""
-
-    def ready(self) -> None:
-        """It moved."""
-        self._call.ok(encode(m.MoveLeaderResponse(_header(self._host))))
-
-    def rejected(self, rejection: Rejected) -> None:
-        """It did not move in time."""
-        self._call.fail(error_of(rejection))
-
-
-class OutStream(Protocol):
-    """The answering half of a streamed call."""
-
-    def send(self, body: bytes) -> None:
-        """Send one encoded message."""
-
-    def send_all(self, bodies: list[bytes]) -> None:
-        """Send several."""
-
-    def send_framed(self, data: bytes) -> int:
-        """Send one that ``grpc.frame`` has made; returns what ``pending_bytes`` does.
-
-        Perhaps many streams get the same.
-        """
-
-    def pending_bytes(self) -> int:
-        """Bytes not yet taken by the network."""
-
-    def finish(self, error: errors.ApiError | None = None) -> None:
-        """End the call."""
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the client still listens."""
+    moved = OnReady(
+        lambda: call.ok(encode(m.MoveLeaderResponse(_header(host)))), as_error(call.fail)
+    )
+    confirm_rights(host, call, partial(host.transfer_leadership, target, moved))

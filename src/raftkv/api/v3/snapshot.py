@@ -19,8 +19,8 @@ from etcdwire.errors import PERMISSION_DENIED, ApiError, Code
 from etcdwire.protobuf import encode
 from raftkv.api import limits
 from raftkv.api.access import Caller, identify
+from raftkv.api.calls import OutStream, StreamHandler
 from raftkv.api.host import Host, SnapshotSource
-from raftkv.api.v3.maintenance import OutStream
 from raftkv.api.versions import STORAGE_VERSION
 from raftkv.auth.state import ROOT
 from raftkv.replica.effects import Rejected
@@ -37,26 +37,27 @@ ROUNDS_MAX: Final = 60
 BEHIND: Final = "raftkv: this member has not caught up: try again later, or ask another one"
 
 
-def snapshot(host: Host, stream: OutStream, caller: Caller) -> None:
-    """Serve one call of a caller who was admitted just now."""
-    _Transfer(host, stream, caller).begin()
+class SnapshotStream(StreamHandler):
+    """One Snapshot call, and the waiter of its read barrier."""
 
-
-class _Transfer:
     def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
         self._host = host
         self._stream = stream
         self._caller = caller
-        self._name = identify(host, caller).name if host.machine.auth.enabled else ""
+        self._name = ""
         """Kept, because a token may expire while the file is written."""
-        self._auth_revision = host.machine.auth.revision
+        self._auth_revision = 0
         self._is_waiting = True
         self._rounds_count = 0
         self._had_leader = False
         """When the last read began; a moment without a leader is no lost quorum."""
         self._give_up: Callable[[], object] = lambda: None
 
-    def begin(self) -> None:
+    def receive(self, data: bytes) -> None:  # noqa: ARG002 - the request has no fields
+        """Serve a caller who was admitted just now."""
+        auth = self._host.machine.auth
+        self._name = identify(self._host, self._caller).name if auth.enabled else ""
+        self._auth_revision = auth.revision
         self._catch_up()
         self._wait()
 
@@ -68,9 +69,6 @@ class _Transfer:
     def _has_leader(self) -> bool:
         return self._host.leader_id != NO_MEMBER
 
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
     def ready(self) -> None:
         """Write the file, unless the keys are yet to come or the caller has gone."""
         if self._host.standby.phase == Phase.COPYING:  # its store may not know that yet
@@ -78,7 +76,7 @@ class _Transfer:
         elif self._stream.is_open:
             self._give_up = self._host.export_snapshot(self._deliver)
 
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
+    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
         """This member is still behind, or has no quorum."""
         if not (self._had_leader or self._has_leader()):
             self.ready()

@@ -14,7 +14,6 @@ from typing import Final
 from etcdwire import messages as m
 from etcdwire.errors import (
     COMPACTED,
-    NO_LEADER,
     PERMISSION_DENIED,
     ApiError,
     Code,
@@ -33,9 +32,14 @@ from raftkv.api.access import (
     is_token_ahead,
     when_caught_up,
 )
-from raftkv.api.calls import Confirmation, find_stale_refusal, has_confirmed_history
+from raftkv.api.calls import (
+    OutStream,
+    StreamHandler,
+    find_stale_refusal,
+    has_confirmed_history,
+    when_current,
+)
 from raftkv.api.host import Host
-from raftkv.api.v3.maintenance import OutStream
 from raftkv.watch.cohort import Cohort
 from raftkv.watch.hub import Delivery, Interest, Watcher
 
@@ -71,17 +75,13 @@ class Answers:
         """The answer to a watch with the id 0, once it was needed."""
 
 
-class WatchStream:
+class WatchStream(StreamHandler):
     """One Watch call: its watches and their ids."""
 
-    def __init__(
-        self, host: Host, stream: OutStream, caller: Caller, *, needs_leader: bool = False
-    ) -> None:
-        """``needs_leader``: the client would rather go elsewhere than watch a cut-off member."""
+    def __init__(self, host: Host, stream: OutStream, caller: Caller) -> None:
         self._host = host
         self._stream = stream
         self._caller = caller
-        self._needs_leader = needs_leader
         self._served: set[int] = set()
         """Watches that were sent events since the last round of progress notices."""
         self._names: dict[int, str] = {}
@@ -181,7 +181,7 @@ class WatchStream:
             return
         if not (is_final or has_confirmed_history(self._host)):
             self._put_off(request)
-            self._host.read(Confirmation(self._go_on, lambda _: self.leave(_UNCONFIRMED)))
+            when_current(self._host, self._go_on, lambda _: self.leave(_UNCONFIRMED))
             return
         revision = self._host.machine.kv.revision
         free_ids = (one for one in count(self._next_id) if one not in self._watchers)
@@ -246,7 +246,7 @@ class WatchStream:
             self._stream.finish(error)
         else:
             self._put_off(request)
-            self._host.read(Confirmation(self._go_on, self._stream.finish))
+            when_current(self._host, self._go_on, self._stream.finish)
 
     def _find_refusal(self, watch_id: int, key: bytes, range_end: bytes) -> str:
         """Why the caller may not watch this range; empty when it may."""
@@ -285,11 +285,6 @@ class WatchStream:
             and watcher.start_revision <= machine.kv.revision
             and not machine.hub.has_deliveries
         )
-
-    def lose_leader(self) -> None:
-        """This member has known no leader for a while."""
-        if self._needs_leader:
-            self._stream.finish(NO_LEADER)
 
     def leave(self, error: ApiError) -> None:
         """See ``host.Listener``."""

@@ -21,6 +21,7 @@ from kvclient import KvClientError
 from kvclient import RequestError as Refused
 from kvclient.archive.phases import read_status
 from kvclient.methods.versions import read_versions
+from raftkv.api.admission import Mode
 from raftkv.api.v3.standby import NOT_HERE, STOP_LEFT
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.replica.state.standby import (
@@ -427,7 +428,7 @@ class Switch(threading.Thread):
             raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
         if ask_loop(self._host, self._host.lacks_room):
             raise NotAppliedError(DISKS_FULL.format(self._host.name))
-        if alarms.is_full or self._host.is_full:
+        if alarms.is_full or self._host.mode is not Mode.NORMAL:
             raise NotAppliedError(FULL)
         if alarms.is_corrupt:
             raise NotAppliedError(DAMAGED)

@@ -33,6 +33,7 @@ from raftkv.server.peers.introductions import (
     read_level,
     read_urls,
 )
+from raftkv.server.peers.probes import keep_probing
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 from raftkv.server.trust.guard import Guard, certificate_names
 from raftkv.values import ClusterId, Member, MemberId, Membership
@@ -172,6 +173,7 @@ class PeerLink(asyncio.Protocol):
         self._attempt = 0
         self._is_closed = False
         self._task: asyncio.Task[None] | None = None
+        self._probing: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._said = ""
         """What is wrong with this connection; empty while it stands."""
@@ -291,6 +293,10 @@ class PeerLink(asyncio.Protocol):
             self._delay_s = RECONNECT_FIRST_S
             self._said = ""
             _LOG.info("established connection with peer %x", self._member_id)
+            if self._probing is None:
+                observe = self._figures.probes.observe
+                probing = keep_probing(self.url, lambda: self._context, observe)
+                self._probing = self._loop.create_task(probing)
             self._host.peer_level(self._member_id, level)
             return
         reason = str(answer.get("error", "what answers is no peer port of raftkvd"))
@@ -308,7 +314,9 @@ class PeerLink(asyncio.Protocol):
             reason = exc if isinstance(exc, ssl.SSLError) else "it gave no answer"
             self._say(f"peer {self._member_id:x} ended the connection: {reason}")
         self._stop_timer()
-        self._transport = None
+        if self._probing is not None:
+            self._probing.cancel()
+        self._transport = self._probing = None
         self._is_accepted = False
         self._gathered.clear()
         self._held.take()
@@ -398,8 +406,9 @@ class PeerLink(asyncio.Protocol):
         self._stop_timer()
         if self._held_timer is not None:
             self._held_timer.cancel()
-        if self._task is not None:
-            self._task.cancel()
+        for task in (self._task, self._probing):
+            if task is not None:
+                task.cancel()
         if self._transport is not None:
             self._transport.close()
 

@@ -24,7 +24,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from raftkv.api.calls import Confirmation
+from raftkv.api.waiters import OnReady
 
 APPROACH: Final = 20
 """A clock that is wrong gains or loses one second in so many: no TTL is more than that part off."""
@@ -97,7 +97,7 @@ class SteadyClock:
 class ToldTime:
     """Sets a member's clock by what its leaders tell."""
 
-    def __init__(self, clock: SteadyClock, read: Callable[[Confirmation], None]) -> None:
+    def __init__(self, clock: SteadyClock, read: Callable[[OnReady], None]) -> None:
         self.clock = clock
         self._read = read
         self.is_shared = False
@@ -144,4 +144,4 @@ class ToldTime:
             end((asked_ms, self.clock.steady_ms() - asked_ms))
 
         self._is_reading = True
-        self._read(Confirmation(answered, lambda _: end(None)))
+        self._read(OnReady(answered, lambda _: end(None)))

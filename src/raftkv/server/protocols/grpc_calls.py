@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -10,15 +9,13 @@ from typing import Final
 
 from etcdwire.errors import ApiError, Code
 from etcdwire.http import frames, grpc
-from etcdwire.protobuf import DecodeError
-from raftkv.api.calls import BodyWriter, undecodable
+from raftkv.api.calls import BodyWriter
+from raftkv.api.dispatch import OpenCall
+from raftkv.api.measures.figures import Outcome
 from raftkv.server import limits
 from raftkv.server.protocols.http2_carrier import CallCarrier
-from raftkv.server.protocols.timed_call import Counter
-from raftkv.server.sockets.connection import internal_error
 
 MESSAGE_BYTES_MAX: Final = (1 << 32) - 1
-_LOG: Final = logging.getLogger("raftkv.http2")
 _TRAILERS_OK: Final = grpc.TRAILERS_OK
 _RESPONSE_HEADERS: Final = grpc.RESPONSE_HEADERS
 _NO_REQUEST: Final = ApiError(Code.INTERNAL, "grpc: the call ended without a whole request")
@@ -30,7 +27,7 @@ class UnaryCall:
     __slots__ = ("_codec", "_counter", "_stream_id")
     identity: Final = None
 
-    def __init__(self, codec: CallCarrier, stream_id: int, counter: Counter) -> None:
+    def __init__(self, codec: CallCarrier, stream_id: int, counter: Outcome) -> None:
         self._codec = codec
         self._stream_id = stream_id
         self._counter = counter
@@ -65,11 +62,12 @@ class UnaryCall:
         codec = self._codec
         if codec.expired and self._is_expired():
             return
-        self._counter.ok += 1
+        size = len(body)
+        self._counter.succeed(size)
         codec.session.send_whole(
             self._stream_id,
             _RESPONSE_HEADERS,
-            b"\x00" + len(body).to_bytes(4, "big") + body,
+            b"\x00" + size.to_bytes(4, "big") + body,
             _TRAILERS_OK,
         )
         codec.touch()
@@ -98,10 +96,11 @@ class _UnaryBody:
 
     __slots__ = ("_codec", "_counter", "_stream_id")
 
-    def __init__(self, codec: CallCarrier, stream_id: int, length: int, counter: Counter) -> None:
+    def __init__(self, codec: CallCarrier, stream_id: int, length: int, counter: Outcome) -> None:
         self._codec = codec
         self._stream_id = stream_id
         self._counter = counter
+        counter.totals.sent_bytes += length
         codec.begun[stream_id] = counter
         codec.session.send_head(stream_id, _RESPONSE_HEADERS)
         self.send(b"\x00" + length.to_bytes(4, "big"))
@@ -122,7 +121,7 @@ class _UnaryBody:
 
     def finish(self) -> None:
         """End the call."""
-        self._counter.ok += 1
+        self._counter.succeed()
         self._codec.begun.pop(self._stream_id, None)
         self._codec.session.end(self._stream_id, _TRAILERS_OK)
         self._codec.touch()
@@ -136,10 +135,10 @@ class _UnaryBody:
 
 
 class StreamedCall:
-    """A streamed gRPC call (``api.v3.maintenance.OutStream``)."""
+    """A streamed gRPC call (``calls.OutStream``)."""
 
     def __init__(
-        self, codec: CallCarrier, stream_id: int, reader: grpc.MessageReader, counter: Counter
+        self, codec: CallCarrier, stream_id: int, reader: grpc.MessageReader, counter: Outcome
     ) -> None:
         self._codec = codec
         self._counter = counter
@@ -153,9 +152,8 @@ class StreamedCall:
         """Messages for the next turns; nothing is read from the client meanwhile."""
         self._has_ended = False
         self.is_open = True
-        self.on_message: Callable[[bytes], None] | None = None
-        self.on_close: Callable[[], None] | None = None
-        self.on_half_close: Callable[[], None] | None = None
+        self.call: OpenCall | None = None
+        self._has_request = False
 
     def receive(self, data: bytes) -> int:
         """Take a piece of the request; returns how many messages ended in it."""
@@ -165,6 +163,7 @@ class StreamedCall:
             self.finish(ApiError(error.code, str(error)))
             return 0
         self._totals.received += len(messages)
+        self._totals.received_bytes += sum(map(len, messages))
         codec, backlog = self._codec, self._backlog
         had_backlog = bool(backlog)
         for message in messages:
@@ -190,29 +189,18 @@ class StreamedCall:
             self.end()
 
     def _handle(self, message: bytes) -> None:
-        handle = self.on_message
-        if handle is None or not self.is_open:
-            return
-        if self.takes_one:
-            self.on_message = None
-        try:
-            handle(message)
-        except DecodeError as error:
-            self.finish(undecodable(error))
-        except Exception as error:  # noqa: BLE001 - our bug: this stream fails, the rest goes on
-            _LOG.exception("a message of a stream failed")
-            self.finish(internal_error(error))
+        if self.call is not None and not (self.takes_one and self._has_request):
+            self._has_request = True
+            self.call.receive(message)
 
     def end(self) -> None:
         """The client will send no more; what it has sent is answered first."""
         if self._backlog:
             self._has_ended = True
-        elif self.takes_one and self.on_message is not None:
+        elif self.takes_one and not self._has_request:
             self.finish(_NO_REQUEST)
-        elif self.on_half_close is not None:
-            self.on_half_close()
-        elif self.on_close is not None:
-            self.finish()
+        elif self.call is not None:
+            self.call.half_close()
 
     def send(self, body: bytes) -> None:
         """Send one message."""
@@ -235,12 +223,15 @@ class StreamedCall:
             self.send_framed(b"".join(parts))
             uncounted -= 1
         self._totals.sent += uncounted
+        self._totals.sent_bytes -= 5 * uncounted  # their prefixes
 
     def send_framed(self, data: bytes) -> int:
         """Send a message that has its prefix; how many bytes the client has not taken now."""
         if not self.is_open:
             return 0
-        self._totals.sent += 1
+        totals = self._totals
+        totals.sent += 1
+        totals.sent_bytes += len(data) - 5
         codec = self._codec
         session = codec.session
         if not self._has_headers:
@@ -260,7 +251,7 @@ class StreamedCall:
             return
         code = error.code if error is not None else Code.OK
         if error is None:
-            self._counter.ok += 1
+            self._counter.succeed()
         else:
             self._counter.fail(code)
         text = error.message if error is not None else ""
@@ -279,6 +270,6 @@ class StreamedCall:
     def closed(self) -> None:
         """No more can be sent."""
         self.is_open = False
-        if self.on_close is not None:
-            self.on_close()
-        self.on_message = self.on_close = self.on_half_close = None
+        call, self.call = self.call, None
+        if call is not None:
+            call.close()

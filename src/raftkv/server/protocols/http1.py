@@ -13,6 +13,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final, Protocol
 
+from etcdwire.errors import internal_error
 from etcdwire.http.http1 import (
     CHUNKED,
     HEAD_BYTES_MAX,
@@ -36,7 +37,7 @@ from raftkv.api.pages.http import (
 from raftkv.server.protocols.date_header import DateHeader
 from raftkv.server.protocols.repeated_head import RepeatedHead, remember
 from raftkv.server.protocols.websockets import SocketBody, SocketReply
-from raftkv.server.sockets.connection import Connection, Plane, internal_error
+from raftkv.server.sockets.connection import Connection, Plane
 
 LATE_WAIT_S: Final = 1.0
 """A wait that begins when its client has closed its half lasts so long: a login is answered by then."""
@@ -57,9 +58,16 @@ class RequestLimits(Protocol):
         """Of a request; its encoding may be somewhat longer."""
 
 
-def find_body_limit(max_request_bytes: int) -> int:
-    """The longest body of plain HTTP: JSON has four characters for three bytes of a value."""
-    return max(max_request_bytes + (512 << 10), max_request_bytes * 4 // 3 + (4 << 10))
+def find_body_limit(max_request_bytes: int, target: str) -> int:
+    """The longest request body.
+
+    The JSON gateway takes every message that gRPC takes, so that both refuse alike. Base64 needs
+    four characters for three bytes, and some encoders escape each slash.
+    """
+    message_bytes = max_request_bytes + (512 << 10)
+    if target.startswith("/v3"):
+        return message_bytes * 8 // 3 + (4 << 10)
+    return max(message_bytes, max_request_bytes * 4 // 3 + (4 << 10))
 
 
 class Http1Codec:
@@ -72,7 +80,9 @@ class Http1Codec:
         self._connection = connection
         self._feeds = feeds
         self._plane = plane
-        self._body_limit = find_body_limit(limits.max_request_bytes)
+        self._max_request_bytes = limits.max_request_bytes
+        self._body_limit = 0
+        """Of the request that is being read."""
         self._output: list[bytes] = []
         self._reply: _Reply | SocketReply | None = None
         """The answer under way: what one request does is there when the next one is read."""
@@ -247,6 +257,7 @@ class Http1Codec:
         self.requests_count += 1
         head = read_head(data, at, end)
         size = head.body_bytes
+        self._body_limit = find_body_limit(self._max_request_bytes, head.target)
         if 0 <= size <= len(data) - end and size <= self._body_limit:
             if head.is_usual:
                 self._last = head

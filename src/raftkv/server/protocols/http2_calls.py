@@ -10,63 +10,29 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from typing import Final, Protocol
 
-from etcdwire.errors import NO_LEADER, TIMEOUT, ApiError, Code
+from etcdwire.errors import TIMEOUT, ApiError, Code, internal_error
 from etcdwire.http import frames, grpc
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_head import Delivery, Head
-from etcdwire.protobuf import DecodeError
-from raftkv.api.access import Level, admit, caller_of, dispatch
-from raftkv.api.audit.calls import audit, audit_messages, sender_of
-from raftkv.api.audit.lines import NO_SENDER, PUT, Sender
-from raftkv.api.calls import Call, undecodable
+from raftkv.api.dispatch import GRPC_OVERHEAD_BYTES, Client, Dispatcher, too_large
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import MethodCounter
+from raftkv.api.measures.figures import MethodCounter, Outcome
 from raftkv.api.pages.http import TEXT, Feed, HttpRequest, split_target, streams_body
-from raftkv.api.services import (
-    HEALTH_WATCH_PATH,
-    KEEP_ALIVE_PATH,
-    OBSERVE_PATH,
-    RANGE_PATH,
-    RANGE_STREAM_PATH,
-    STREAMED,
-    UNARY_BY_PATH,
-    WATCH_PATH,
-    Unary,
-)
-from raftkv.api.v3 import health as grpc_health
-from raftkv.api.v3 import snapshot as v3_snapshot
+from raftkv.api.services import RANGE_PATH, STREAMED, UNARY_BY_PATH, Streamed, Unary
 from raftkv.api.v3.kv import range_of_age
-from raftkv.api.v3.large_ranges import RangeStream
-from raftkv.api.v3.lease import KeepAliveStream
-from raftkv.api.v3.lock import Observation
-from raftkv.api.v3.watch import WatchStream
-from raftkv.server.protocols.audited_put import AuditedPut
 from raftkv.server.protocols.deadlines import Deadlines
 from raftkv.server.protocols.grpc_calls import StreamedCall, UnaryCall
 from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.protocols.http2_carrier import PlainReply, Session
-from raftkv.server.protocols.timed_call import Counter, TimedCall
-from raftkv.server.sockets.connection import Plane, internal_error
-from raftkv.values import NO_MEMBER
+from raftkv.server.sockets.connection import Plane
 
-GRPC_OVERHEAD_BYTES: Final = 512 << 10
-"""Etcd's allowance above the request limit before gRPC itself refuses a message."""
 DEADLINE_EXCEEDED: Final = ApiError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 _LOG: Final = logging.getLogger("raftkv.http2")
 _PLAIN: Final = object()
-_UNKNOWN: Final = object()
 _UNCOUNTED: Final = MethodCounter(b"unknown/unknown", "unary")
 """Calls of methods that do not exist: names of a caller's choice make no series."""
-_TRAILERS_OK: Final = grpc.TRAILERS_OK
-_RESPONSE_HEADERS: Final = grpc.RESPONSE_HEADERS
-
-
-def _needs_leader(head: Head) -> bool:
-    """Whether the client would rather have an error than wait for a leader (etcd's metadata)."""
-    return head.headers.get(b"hasleader") == b"true"
 
 
 def classify(head: Head, *, serves_grpc: bool) -> None:
@@ -77,11 +43,9 @@ def classify(head: Head, *, serves_grpc: bool) -> None:
         if method is not None:
             age = head.headers.get(grpc.MAX_AGE) if method.path == RANGE_PATH else None
             head.route = method if age is None else replace(method, handler=range_of_age(age))
-        elif head.path in STREAMED:
-            head.route = head.path
+        else:  # an unknown method may be a stream: it is refused before its request ends
+            head.route = STREAMED.get(head.path)
             head.delivery = Delivery.STREAMED
-        else:
-            head.route = _UNKNOWN
     else:
         head.route = _PLAIN
         target = head.path.decode("latin-1").partition("?")[0]
@@ -89,16 +53,8 @@ def classify(head: Head, *, serves_grpc: bool) -> None:
             head.delivery = Delivery.STREAMED
 
 
-class Caller(Protocol):
+class Caller(Client, Protocol):
     """The connection that requests come by."""
-
-    @property
-    def common_name(self) -> str:
-        """The CN of the client's certificate; empty unless the listener demands one."""
-
-    @property
-    def remote(self) -> str:
-        """The client's address."""
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
@@ -131,17 +87,13 @@ class Http2Calls:
         self._feeds: dict[int, Feed] = {}
         self._counters = host.figures.methods
         self._whole_limit = host.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
-        self._plain_limit = find_body_limit(host.limits.max_request_bytes)
-        self._sender_head: Head | None = None
-        self._last_sender = NO_SENDER
+        self.dispatcher = Dispatcher(host, connection, id(self))
         self.expired: set[int] = set()
         """Unary calls that were answered for their timeout; what they wanted may still come."""
-        self.begun: dict[int, Counter] = {}
+        self.begun: dict[int, Outcome] = {}
         """Unary calls whose answer is being sent in pieces, and where they are counted."""
         self.messages_count = 0
         self.handled_count = 0
-        self.received_s = 0.0
-        self._client = id(self)
 
     def begin(self, session: Session) -> None:
         """Answer into this session from now on."""
@@ -173,71 +125,33 @@ class Http2Calls:
 
     def body_limit(self, head: Head) -> int:
         """JSON is longer than what is in it."""
-        return self._plain_limit if head.route is _PLAIN else self._whole_limit
+        if head.route is _PLAIN:
+            return find_body_limit(
+                self._host.limits.max_request_bytes, head.path.decode("latin-1")
+            )
+        return self._whole_limit
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
         """A whole request: unary gRPC or plain HTTP."""
-        route = head.route
-        if isinstance(route, Unary):
-            self._host.turns.client = self._client
-            counter = self._count(route.path)
-            message, size = body[5:], len(body) - 5
-            if size < 0 or body[0] or int.from_bytes(body[1:5], "big") != size:
-                try:
-                    encoding = head.headers.get(b"grpc-encoding", b"")
-                    message = grpc.unframe_one(body, encoding, self._whole_limit)
-                except grpc.FramingError as error:
-                    failure = ApiError(error.code, str(error))
-                    UnaryCall(self, stream_id, counter).fail(failure)
-                    return
-            sink = self._host.audit
-            call: Call
-            if sink is None:
-                call = UnaryCall(self, stream_id, counter)
-            elif route.path == PUT:
-                call = route = put = AuditedPut(self, stream_id, counter)
-                put.sink, put.message, put.began_s = sink, message, self.received_s
-                is_known = head is self._sender_head
-                put.sender = self._last_sender if is_known else self.find_sender(head)
-            else:
-                call = UnaryCall(self, stream_id, counter)
-                call = audit(self._host, call, route.path, message, self.find_sender(head))
-            if _needs_leader(head) and self._host.leader_id == NO_MEMBER:
-                call.fail(NO_LEADER)
-                return
-            if b"grpc-timeout" in head.headers:
-                self._set_deadline(stream_id, head)
-            try:
-                if self._host.machine.auth.enabled:
-                    caller = caller_of(head.headers, self._connection.common_name)
-                    dispatch(self._host, call, caller, route, message)
-                else:
-                    route.handler(self._host, call, message)
-            except ApiError as error:
-                call.fail(error)
-            except DecodeError as error:
-                call.fail(undecodable(error))
-            except Exception as error:  # noqa: BLE001 - our bug: this call fails, the member goes on
-                _LOG.exception("call %s failed", head.path)
-                call.fail(internal_error(error))
-        elif route is _PLAIN:
+        method = head.route
+        if not isinstance(method, Unary):
             self._on_plain(stream_id, head, body)
-        else:
-            self._refuse_method(stream_id, head)
-
-    def find_sender(self, head: Head) -> Sender:
-        """Who is to be named in the audit log: found once for calls with equal headers."""
-        if head is not self._sender_head:
-            caller = caller_of(head.headers, self._connection.common_name)
-            self._last_sender = sender_of(self._host, caller, self._connection.remote)
-            self._sender_head = head if self._last_sender.find_again is None else None
-        return self._last_sender
-
-    def _count(self, path: bytes) -> Counter:
-        """Count a call that begins, and return the counter for its end."""
-        counter = self._counters[path]
-        counter.started += 1
-        return counter if counter.handling is None else TimedCall(counter)
+            return
+        dispatcher, headers = self.dispatcher, head.headers
+        message, size = body[5:], len(body) - 5
+        if size < 0 or body[0] or int.from_bytes(body[1:5], "big") != size:
+            try:
+                encoding = headers.get(b"grpc-encoding", b"")
+                message = grpc.unframe_one(body, encoding, self._whole_limit)
+            except grpc.FramingError as error:
+                failure = ApiError(error.code, str(error))
+                UnaryCall(self, stream_id, dispatcher.count(method.path)).fail(failure)
+                return
+            size = len(message)
+        if b"grpc-timeout" in headers:
+            self._set_deadline(stream_id, head)
+        call = UnaryCall(self, stream_id, dispatcher.count(method.path, size))
+        dispatcher.call(method, headers, call, message)
 
     def _set_deadline(self, stream_id: int, head: Head) -> None:
         timeout_s = grpc.parse_timeout(head.headers[b"grpc-timeout"])
@@ -287,10 +201,8 @@ class Http2Calls:
         if head.route is _PLAIN:
             self.session.send_whole(stream_id, encode_headers(((b":status", b"413"),)), b"", b"")
             return
-        text = f"grpc: received message larger than max ({size_bytes} vs. {self._whole_limit})"
-        counter = self._counters.get(head.path, _UNCOUNTED)
-        counter.started += 1
-        UnaryCall(self, stream_id, counter).fail(ApiError(Code.RESOURCE_EXHAUSTED, text))
+        call = UnaryCall(self, stream_id, self.dispatcher.count(head.path))
+        call.fail(too_large(size_bytes, self._whole_limit))
 
     def on_open(self, stream_id: int, head: Head) -> None:
         """A streamed call begins."""
@@ -298,57 +210,18 @@ class Http2Calls:
             self._feeds[stream_id] = feed = Feed()
             self._on_plain(stream_id, head, b"", feed)
             return
-        counter = self._count(head.path)
+        method = head.route
+        if not isinstance(method, Streamed):
+            self._refuse_method(stream_id, head)
+            return
         encoding = head.headers.get(b"grpc-encoding", b"")
         messages = grpc.MessageReader(self._whole_limit, encoding)
-        stream = StreamedCall(self, stream_id, messages, counter)
-        stream.takes_one = STREAMED[head.path] == "server_stream"
+        stream = StreamedCall(self, stream_id, messages, self.dispatcher.count(method.path))
+        stream.takes_one = method.takes_one
         self._streams[stream_id] = stream
-        if _needs_leader(head) and self._host.leader_id == NO_MEMBER:
-            stream.finish(NO_LEADER)
-            return
         if b"grpc-timeout" in head.headers:
             self._set_deadline(stream_id, head)
-        try:
-            self._open(stream, head)
-        except Exception as error:  # noqa: BLE001 - our bug: this stream fails, the rest goes on
-            _LOG.exception("call %s failed", head.path)
-            stream.finish(internal_error(error))
-
-    def _open(self, stream: StreamedCall, head: Head) -> None:
-        host = self._host
-        host.turns.client = self._client
-        caller = caller_of(head.headers, self._connection.common_name)
-        if head.route == WATCH_PATH:
-            watch = WatchStream(host, stream, caller, needs_leader=_needs_leader(head))
-            stream.on_message = watch.receive
-            stream.on_half_close = _ignore
-            stream.on_close = watch.close
-        elif head.route == KEEP_ALIVE_PATH:
-            keeping = KeepAliveStream(host, stream, caller, needs_leader=_needs_leader(head))
-            stream.on_message = keeping.receive
-            stream.on_close = keeping.close
-            stream.on_half_close = keeping.half_close
-        elif head.route == RANGE_STREAM_PATH:
-            stream.on_message = RangeStream(host, stream, caller).receive
-        elif head.route == OBSERVE_PATH:
-            observation = Observation(host, stream, caller)
-            stream.on_message = observation.receive
-            stream.on_half_close = _ignore
-            stream.on_close = observation.close
-        elif head.route == HEALTH_WATCH_PATH:
-            stream.on_message = partial(grpc_health.watch, stream)
-        else:
-            stream.on_message = lambda _: admit(
-                host,
-                caller,
-                Level.ROOT,
-                lambda: v3_snapshot.snapshot(host, stream, caller),
-                stream.finish,
-            )
-        if host.audit is not None and stream.on_message is not None:
-            sender = self.find_sender(head)
-            stream.on_message = audit_messages(host, stream.on_message, head.path, sender)
+        stream.call = self.dispatcher.open(method, head.headers, stream)
 
     def on_data(self, stream_id: int, data: bytes) -> None:
         """A piece of a streamed call."""
@@ -429,7 +302,3 @@ class Http2Calls:
         """The stream ended in order."""
         self._closers.pop(stream_id, None)
         self._feeds.pop(stream_id, None)
-
-
-def _ignore() -> None:
-    """The client asks once and listens."""

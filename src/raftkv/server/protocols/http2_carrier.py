@@ -8,8 +8,8 @@ from typing import Protocol
 from etcdwire.http import frames
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_head import Head
+from raftkv.api.measures.figures import Outcome
 from raftkv.api.pages.http import Headers
-from raftkv.server.protocols.timed_call import Counter
 
 
 class OpenRequest(Protocol):
@@ -84,7 +84,7 @@ class CallCarrier(Carrier, Protocol):
 
     expired: set[int]
     """Streams whose time was over before the answer came."""
-    begun: dict[int, Counter]
+    begun: dict[int, Outcome]
     """Streams whose one message is on its way in pieces, and where the call is counted."""
     handled_count: int
     """Messages of streams that this turn has taken."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Protocol
 
 from etcdwire.http import frames, http2
@@ -16,8 +15,6 @@ class RequestHandler(http2.Handler, Protocol):
     """Messages of calls that take several."""
     handled_count: int
     """Messages of streams that this turn has taken."""
-    received_s: float
-    """When the bytes came that are being read; wall clock."""
 
     def begin(self, session: http2.ServerSession) -> None:
         """Answer into this session from now on."""
@@ -42,7 +39,6 @@ class Http2Codec:
     def receive(self, data: bytes) -> None:
         """Take bytes."""
         self._handler.handled_count = 0
-        self._handler.received_s = time.time()
         try:
             self._session.receive(data)
         except frames.ConnectionProtocolError as error:

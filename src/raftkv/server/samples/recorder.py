@@ -25,6 +25,7 @@ from etcdwire.own_services.samples import (
     PeerSample,
 )
 from etcdwire.own_services.standby import is_stop_mark
+from raftkv.api.admission import Mode
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
 from raftkv.replica.state.standby import Phase
@@ -192,7 +193,11 @@ class Recorder:
     def _note_conditions(self) -> None:
         host, alarms = self._host, self._host.machine.alarms
         # A member above its quota refuses writes before it has raised the alarm.
-        is_above = host.is_full and not host.is_disk_full and host.standby.phase == Phase.PRIMARY
+        is_above = (
+            host.mode is Mode.FULL
+            and not host.is_disk_full
+            and host.standby.phase == Phase.PRIMARY
+        )
         kinds = {kind for member_id, kind in alarms.active if not is_stop_mark(member_id)}
         self._refusals.look(
             {

@@ -112,10 +112,7 @@ class RevisionTimes:
         has_missed = state.number != number and state.promoted_at != promoted_at
         return has_missed or state.phase in (Phase.COPYING, Phase.FOLLOWING)
 
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
-
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``Waiter``
+    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
         """The leader was lost: ask again."""
         self._is_asking = False
 

@@ -15,7 +15,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, cast
 
-from etcdwire.errors import ApiError, Code
 from etcdwire.http import frames
 from raftkv.api.measures.figures import Figures
 from raftkv.api.pages.http import HttpReply, HttpRequest
@@ -517,8 +516,3 @@ def address_of(transport: asyncio.BaseTransport) -> str:
     if not isinstance(peer, tuple):
         return "a local socket"
     return f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
-
-
-def internal_error(error: Exception) -> ApiError:
-    """What a client sees of our own bug; the log has the rest."""
-    return ApiError(Code.INTERNAL, f"raftkv: {type(error).__name__}")

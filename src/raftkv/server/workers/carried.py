@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable
 from typing import Final
 
+from etcdwire.errors import internal_error
 from etcdwire.http.grpc import RESPONSE_HEADERS, TRAILERS_OK
 from etcdwire.http.http2_head import Head
 from raftkv.api.audit.lines import Sender
 from raftkv.api.host import Host
 from raftkv.api.pages.http import Feed, Headers, HttpReply, HttpRequest
 from raftkv.server.protocols.http2_calls import Http2Calls
-from raftkv.server.sockets.connection import Plane, internal_error
+from raftkv.server.sockets.connection import Plane
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.link import Link
 
@@ -131,7 +131,6 @@ class CarriedCalls:
         """Take a frame of the worker."""
         calls, session = self._calls, self._session
         if kind == f.CALL:
-            calls.received_s = time.time()
             session.streams[stream_id] = known = self._heads[slot]
             calls.on_request(stream_id, known.head, body)
         elif kind == f.DATA:
@@ -160,7 +159,7 @@ class CarriedCalls:
 
     def find_sender(self, slot: int) -> Sender:
         """Who sends requests with these headers."""
-        return self._calls.find_sender(self._heads[slot].head)
+        return self._calls.dispatcher.find_sender(self._heads[slot].head.headers)
 
     def postpone(self, work: Callable[[], None]) -> None:
         """Do this in the next turn; what comes meanwhile waits behind it."""

@@ -1,31 +1,36 @@
 """The usual calls of the KV service, many in one frame: a member's cost for each is what it does.
 
-A worker gathers the calls of a turn that need nothing special, and the member their answers. While
-users are switched on, calls go the way of all others. So do transactions beside an audit log, and
-all calls while somebody wants to know of reads.
+A worker gathers the simple calls of a turn, and the member their answers. Whenever the dispatcher
+has more to do than to count them, each goes through it alone.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, cast
 
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError
 from etcdwire.http import grpc
 from etcdwire.usual_txn import UsualTxn
+from raftkv.api.admission import NORMAL
 from raftkv.api.audit.lines import AuditSink, Sender, request_of_put
-from raftkv.api.host import Host, error_of
+from raftkv.api.dispatch import may_batch
+from raftkv.api.host import Host
 from raftkv.api.measures.figures import MethodCounter
+from raftkv.api.services import RANGE_PATH
+from raftkv.api.waiters import error_of
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import find_read_refusal
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.link import Link
-from raftkv.values import NO_MEMBER
 
+_HEADER_BYTES: Final = 28
+"""The usual size of the header that the worker adds to a response, for the traffic metric."""
 _PUT: Final = bytes((CommandKind.PUT,))
 _TXN: Final = bytes((CommandKind.TXN,))
+_PATHS: Final = {kind: path for path, kind in f.GATHERED.items()} | {f.LOCAL_RANGES: RANGE_PATH}
 
 Item = tuple[int, int, int, bytes, UsualTxn | None]
 """Connection, slot, request, message, and of a transaction what it says."""
@@ -52,28 +57,19 @@ class GatheredCalls:
         self._answers: list[int | bytes] = []
         self._refusals: list[int | str] = []
         link.gather = self._write
-        methods = host.figures.methods
-        self._counters = {kind: methods[path] for path, kind in f.GATHERED.items()}
-        self._counters[f.LOCAL_RANGES] = self._counters[f.RANGES]
 
     def take(self, kind: int, body: bytes) -> None:
         """Carry out a frame of calls."""
         values = iter(f.load_values(body))
         items: Iterator[Item] = zip(values, values, values, values, values, strict=True)
-        host, counter = self.host, self._counters[kind]
-        machine = host.machine
-        if (
-            machine.auth.enabled
-            or machine.is_guarded
-            or (host.audit is not None and (host.audit.reads or kind == f.TXNS))
-            or host.leader_id == NO_MEMBER
-            or counter.handling is not None
-            or (host.is_full and kind in (f.PUTS, f.TXNS))
-        ):
+        host, path = self.host, _PATHS[kind]
+        is_write = kind in (f.PUTS, f.TXNS)
+        if not may_batch(host, path) or (is_write and host.mode is not NORMAL):
             for connection, slot, request, message, _ in items:
                 self._call_alone(connection, slot, request, grpc.frame(message))
             return
-        if kind in (f.PUTS, f.TXNS):
+        counter = host.figures.methods[path]
+        if is_write:
             self._write_keys(items, counter)
             return
         reads = _Reads(self, items, counter)
@@ -99,6 +95,7 @@ class GatheredCalls:
             waiter.asked = message, self._find_sender(connection, slot), now_s
             waiters.append(waiter)
         counter.started += len(commands)
+        counter.received_bytes += sum(map(len, commands)) - len(commands)
         self.host.propose_all(commands, waiters)
 
     # --- answers ----------------------------------------------------------------------------
@@ -128,7 +125,7 @@ class GatheredCalls:
 
 
 class GatheredWrite:
-    """A put or transaction under way (``host.Waiter``)."""
+    """A put or transaction under way (``waiters``)."""
 
     __slots__ = ("_connection", "_counter", "_gathered", "_request")
 
@@ -143,15 +140,12 @@ class GatheredWrite:
     def applied(self, result: object) -> None:
         """Answer."""
         if type(result) is tuple:
-            self._counter.ok += 1
+            self._counter.succeed(_HEADER_BYTES + len(result[1]))
             self._gathered.answer(self._connection, self._request, *result)
         elif isinstance(result, ApiError):
             self._fail(result)
         else:
             raise TypeError(f"result {result!r} of a write")
-
-    def ready(self) -> None:
-        """Never called for a write."""
 
     def rejected(self, rejection: Rejected) -> None:
         """Answer that there is no result."""
@@ -186,7 +180,7 @@ class AuditedWrite(GatheredWrite):
 
 
 class _Reads:
-    """Reads of one key each, which share a round of the leader's (``host.Waiter``)."""
+    """Reads of one key each, which share a round of the leader's (``waiters``)."""
 
     __slots__ = ("_counter", "_gathered", "_items")
 
@@ -197,9 +191,7 @@ class _Reads:
         self._items = list(items)
         self._counter = counter
         counter.started += len(self._items)
-
-    def applied(self, result: object) -> None:
-        """Never called for a read."""
+        counter.received_bytes += sum(len(item[3]) for item in self._items)
 
     def ready(self) -> None:
         """Answer them all."""
@@ -218,6 +210,8 @@ class _Reads:
         for connection, _, request, message, _ in self._items:
             rows += (connection, request, latest(message[2 : 2 + message[1]]))
         self._counter.ok += len(self._items)
+        found = cast("list[bytes | None]", rows[2::3])
+        self._counter.sent_bytes += _HEADER_BYTES * len(found) + sum(map(len, filter(None, found)))
         self._gathered.send_rows(kv.revision, rows)
 
     def rejected(self, rejection: Rejected) -> None:

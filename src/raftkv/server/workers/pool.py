@@ -14,10 +14,9 @@ from typing import Final
 from etcdwire.data_classes import frozen
 from raftkv.api.audit.lines import NO_SENDER, Sender
 from raftkv.api.host import Host
-from raftkv.api.services import STREAMED
+from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.process.python import list_module_command
 from raftkv.server.process.throttle import Throttle
-from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.connection import AcceptFigures, Plane
 from raftkv.server.sockets.listeners import Bound
@@ -59,8 +58,7 @@ def make_settings(config: Config, host: Host, listeners: Sequence[Bound]) -> Wor
         policy=config.client_policy,
         max_request_bytes=config.max_request_bytes,
         max_txn_ops=config.max_txn_ops,
-        body_bytes_max=find_body_limit(config.max_request_bytes),
-        streamed_methods=frozenset(STREAMED),
+        unary_methods=frozenset(UNARY_BY_PATH),
         cluster_id=host.cluster_id,
         member_id=host.member_id,
         log_level=config.log_level,

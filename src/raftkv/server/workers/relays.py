@@ -15,7 +15,7 @@ from etcdwire.usual_txn import read_usual_txn
 from raftkv.api.pages.http import Feed, HttpReply, HttpRequest, streams_body
 from raftkv.server import limits
 from raftkv.server.protocols.deadlines import Deadlines
-from raftkv.server.protocols.http1 import Http1Codec
+from raftkv.server.protocols.http1 import Http1Codec, find_body_limit
 from raftkv.server.sockets.connection import Connection
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.link import Link
@@ -135,7 +135,6 @@ class RelayedCalls:
         self._untaken.report = partial(_report_taken, link, number)
         self.messages_count = 0
         self.handled_count = 0
-        self.received_s = 0.0
 
     def begin(self, session: http2.ServerSession) -> None:
         """See ``RequestHandler``."""
@@ -161,7 +160,7 @@ class RelayedCalls:
     def classify(self, head: Head) -> None:
         """Find how its body is delivered."""
         if head.headers.get(b"content-type", b"").startswith(b"application/grpc"):
-            is_streamed = head.path in self._settings.streamed_methods
+            is_streamed = head.path not in self._settings.unary_methods
             head.route = 0 if grpc.MAX_AGE in head.headers else f.GATHERED.get(head.path, 0)
         else:
             head.route = 0
@@ -169,9 +168,9 @@ class RelayedCalls:
             is_streamed = streams_body(head.method.decode("latin-1"), target)
         head.delivery = Delivery.STREAMED if is_streamed else Delivery.WHOLE
 
-    def body_limit(self, head: Head) -> int:  # noqa: ARG002 - one limit for all
-        """One limit for all requests."""
-        return self._settings.body_bytes_max
+    def body_limit(self, head: Head) -> int:
+        """JSON is longer than what is in it."""
+        return find_body_limit(self._settings.max_request_bytes, head.path.decode("latin-1"))
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
         """A whole request."""

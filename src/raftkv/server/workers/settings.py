@@ -17,10 +17,8 @@ class WorkerSettings:
     policy: ClientPolicy
     max_request_bytes: int
     max_txn_ops: int
-    body_bytes_max: int
-    """Of a request over HTTP/2."""
-    streamed_methods: frozenset[bytes]
-    """Paths of gRPC methods whose messages are passed on one by one."""
+    unary_methods: frozenset[bytes]
+    """Paths of the gRPC methods whose requests are passed on whole."""
     cluster_id: int
     member_id: int
     log_level: str

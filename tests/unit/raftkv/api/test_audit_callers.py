@@ -14,7 +14,7 @@ from raftkv.api.audit.calls import audit, audit_messages
 from raftkv.api.audit.lines import NO_SENDER
 from raftkv.api.pages import plain
 from raftkv.api.pages.http import HttpRequest
-from raftkv.api.services import RANGE_STREAM_PATH, UNARY_BY_GATEWAY
+from raftkv.api.services import BY_GATEWAY, RANGE_STREAM_PATH, Unary
 from raftkv.server.sockets.connection import address_of
 from tests.kit.one_member import METHODS, Answer, Laggard, OneMember
 from tests.unit.raftkv.api.test_audit_lines import Reply, Sink
@@ -52,7 +52,7 @@ def test_a_login_at_another_member_names_its_user(path: str) -> None:
     line = ask(member, path)
     assert (line["user"], line["result"]) == (
         "root",
-        "ok" if path in UNARY_BY_GATEWAY else "asked",
+        "ok" if isinstance(BY_GATEWAY.get(path), Unary) else "asked",
     )
 
 

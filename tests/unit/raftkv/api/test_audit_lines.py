@@ -44,6 +44,9 @@ class Sink:
     def note(self, request: AuditedRequest) -> None:
         self.requests.append(request)
 
+    def note_put(self, put) -> None:
+        self.note(request_of_put(put, put[3]))
+
     def lines(self, wanted: AuditFilter | None = None) -> list[dict]:
         maker = AuditLines(wanted or AuditFilter())
         texts = [maker.line(request) for request in self.requests]

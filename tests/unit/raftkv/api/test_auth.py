@@ -21,11 +21,11 @@ from etcdwire.errors import (
 from etcdwire.own_services import standby as ms
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
-from raftkv.api.host import Waiter
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.pages.plain import handle_v2
 from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.api.v3.watch import WatchStream
+from raftkv.api.waiters import ReadyWaiter
 from raftkv.auth.passwords import hash_password
 from raftkv.auth.state import AuthOp
 from raftkv.replica.codecs.commands import CommandKind, encode_as_user, encode_auth
@@ -151,7 +151,7 @@ class LaggingMember(OneMember):
 
     news: tuple[AuthOp, ma.Message] | None = None
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         if self.news is not None:
             change(self, *self.news)
             self.news = None
@@ -187,7 +187,7 @@ def watching(member: OneMember, caller: Caller) -> tuple[WatchStream, Stream]:
 def test_events_of_a_cancelled_watch_are_not_sent_to_the_next_one_with_its_id() -> None:
     """The requests wait for a read round, which ends while events are on their way."""
     member = secured()
-    rounds: list[Waiter] = []
+    rounds: list[ReadyWaiter] = []
     member.read = rounds.append  # type: ignore[method-assign]
     watch, stream = watching(member, USER)
     for request in (
@@ -355,7 +355,7 @@ def test_rights_that_change_all_the_time_are_no_answer() -> None:
     class RestlessMember(OneMember):
         is_restless = False
 
-        def read(self, waiter: Waiter) -> None:
+        def read(self, waiter: ReadyWaiter) -> None:
             if self.is_restless:
                 change(self, AuthOp.ROLE_ADD, ma.AuthRoleAddRequest(f"{self.applied_index}"))
             super().read(waiter)
@@ -402,7 +402,7 @@ def test_who_is_root_no_more_changes_no_members(
     class Changed(LaggingMember):
         changes_count = 0
 
-        def change_membership(self, change: Any, waiter: Waiter) -> None:
+        def change_membership(self, change: Any, waiter: ReadyWaiter) -> None:
             self.changes_count += 1
             super().change_membership(change, waiter)
 
@@ -503,11 +503,11 @@ def test_what_is_done_is_not_repeated_because_users_change_meanwhile(
             self.count += 1
             change(self, AuthOp.ROLE_ADD, ma.AuthRoleAddRequest(f"{self.applied_index}"))
 
-        def change_membership(self, change: Any, waiter: Waiter) -> None:
+        def change_membership(self, change: Any, waiter: ReadyWaiter) -> None:
             self.note()
             super().change_membership(change, waiter)
 
-        def transfer_leadership(self, to: MemberId, waiter: Waiter) -> None:
+        def transfer_leadership(self, to: MemberId, waiter: ReadyWaiter) -> None:
             self.note()
             super().transfer_leadership(to, waiter)
 

@@ -8,8 +8,8 @@ from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire.errors import NO_LEADER, PERMISSION_DENIED, TIMEOUT, TOO_MANY_REQUESTS, ApiError
 from raftkv.api.access import ATTEMPTS_MAX
-from raftkv.api.host import Waiter
 from raftkv.api.v3.auth_changes import WAITING_MAX
+from raftkv.api.waiters import ResultWaiter
 from raftkv.auth.state import AuthOp
 from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import Answer, OneMember
@@ -21,9 +21,9 @@ MANY = 5 * ATTEMPTS_MAX
 class Batching(OneMember):
     """Applies what was proposed together, once it is told to."""
 
-    batch: list[tuple[bytes, Waiter]] | None = None
+    batch: list[tuple[bytes, ResultWaiter]] | None = None
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         if self.batch is None:
             super().propose(command, waiter)
         else:

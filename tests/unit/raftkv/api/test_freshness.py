@@ -2,7 +2,8 @@
 
 import pytest
 
-from raftkv.api.freshness import Freshness, Round, parse_age
+from raftkv.api.freshness import Freshness, parse_age
+from raftkv.api.waiters import OnReady
 
 
 class Clock:
@@ -13,7 +14,7 @@ class Clock:
 
 
 def test_state_is_as_old_as_the_beginning_of_the_last_round() -> None:
-    rounds: list[Round] = []
+    rounds: list[OnReady] = []
     clock = Clock()
     freshness = Freshness(rounds.append, clock)
     assert not freshness.is_within(2)
@@ -33,7 +34,7 @@ def test_state_is_as_old_as_the_beginning_of_the_last_round() -> None:
 
 
 def test_a_member_without_a_leader_grows_older() -> None:
-    rounds: list[Round] = []
+    rounds: list[OnReady] = []
     clock = Clock()
     freshness = Freshness(rounds.append, clock)
     freshness.is_within(1)

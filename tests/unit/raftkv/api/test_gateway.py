@@ -39,7 +39,8 @@ def test_an_error_is_told_in_both_forms(
 
 def test_so_is_the_end_of_a_stream() -> None:
     _, found = ask("/v3/maintenance/snapshot", b"{}")
-    assert found == {"error": {"code": 14, "grpc_code": 14, "message": "there is no disk here"}}
+    expected = {"code": 14, "grpc_code": 14, "message": "there is no disk here"}
+    assert expected.items() <= found["error"].items()
 
 
 KEEP_ALIVE = b"POST /v3/lease/keepalive HTTP/1.1\r\nHost: x\r\n"

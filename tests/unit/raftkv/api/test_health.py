@@ -12,6 +12,7 @@ import pytest
 from etcdwire.errors import Code
 from etcdwire.messages import AlarmType
 from etcdwire.protobuf import decode, encode
+from raftkv.api.access import Caller
 from raftkv.api.pages import plain
 from raftkv.api.v3 import health as grpc_health
 from raftkv.api.v3.health import HealthCheckRequest, HealthCheckResponse, Status
@@ -89,7 +90,9 @@ def test_the_service_of_grpc() -> None:
 @pytest.mark.parametrize(("service", "status"), [("", 1), ("x", 3)])
 def test_a_watch_of_it_stays_open(service: str, status: int) -> None:
     stream = Stream()
-    grpc_health.watch(stream, encode(HealthCheckRequest(service)))
+    grpc_health.HealthStream(OneMember(), stream, Caller()).receive(
+        encode(HealthCheckRequest(service))
+    )
     assert [decode(HealthCheckResponse, sent).status for sent in stream.sent] == [status]
     assert stream.is_open
 

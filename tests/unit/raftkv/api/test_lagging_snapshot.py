@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftkv.api.access import Caller
-from raftkv.api.v3.snapshot import BEHIND, ROUNDS_MAX, snapshot
+from raftkv.api.v3.snapshot import BEHIND, ROUNDS_MAX, SnapshotStream
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.values import NO_MEMBER
 from tests.kit.one_member import Stream
@@ -20,7 +20,7 @@ def begin(leader_id):
     reads, stream = [], Stream()
     host = Mock(member_id=OWN, leader_id=leader_id, read=reads.append)
     host.machine.auth.enabled = False
-    snapshot(host, stream, Caller())
+    SnapshotStream(host, stream, Caller()).receive(b"")
     return host, reads, stream
 
 

@@ -179,7 +179,10 @@ def test_no_rows_are_one_message() -> None:
 def streamed(member: OneMember, request: m.RangeRequest) -> m.RangeResponse | ApiError | None:
     """All messages of a stream merged, or its error."""
     stream = Stream()
-    RangeStream(member, stream, Caller()).receive(encode(request))  # type: ignore[arg-type]
+    try:
+        RangeStream(member, stream, Caller()).receive(encode(request))
+    except ApiError as error:
+        return error
     while member.later:
         member.run_later()
     if stream.error is not None:

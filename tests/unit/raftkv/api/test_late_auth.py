@@ -15,11 +15,11 @@ from etcdwire.own_services import standby as ms
 from etcdwire.own_services.usage import USAGE_PATH, UsageRequest
 from etcdwire.protobuf import Message, encode
 from raftkv.api.access import Caller, Level
-from raftkv.api.host import Waiter
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.pages.plain import handle_v2
 from raftkv.api.services import UNARY_BY_PATH
-from raftkv.api.v3.snapshot import snapshot
+from raftkv.api.v3.snapshot import SnapshotStream
+from raftkv.api.waiters import ReadyWaiter
 from raftkv.auth.state import AuthOp
 from raftkv.replica.members.levels import LEVEL
 from raftkv.store import limits
@@ -53,7 +53,7 @@ class OneOfTwo(Laggard):
         ids = (self.member_id, MemberId(OTHER))
         return Membership({i: Member(i, "m", (f"http://p{i}:1",)) for i in ids}, level=LEVEL)
 
-    def change_membership(self, change: Any, waiter: Waiter) -> None:
+    def change_membership(self, change: Any, waiter: ReadyWaiter) -> None:
         self.changes_count += 1
 
     def export_snapshot(self, deliver: Callable[[Any], None]) -> Callable[[], None]:
@@ -109,7 +109,7 @@ def test_a_snapshot_is_for_who_is_root_when_it_is_written(was_on: bool, caller: 
     change(member, AuthOp.USER_GRANT_ROLE, ma.AuthUserGrantRoleRequest("u", "root"))
     if was_on and caller.common_name:
         member.catch_up()
-    snapshot(cast(Any, member), stream, caller)
+    SnapshotStream(cast(Any, member), stream, caller).receive(b"")
     member.catch_up()
     change(member, AuthOp.USER_REVOKE_ROLE, ma.AuthUserRevokeRoleRequest("u", "root"))
     file = Mock(size_bytes=6, next_chunk=Mock(side_effect=[b"secret", None]))
@@ -125,7 +125,7 @@ def test_a_snapshot_is_not_for_a_login_with_a_former_password(changed: str) -> N
     member, stream = laggard(), Stream()
     member.catch_up()
     member.machine.tokens.assign("token", "root")
-    snapshot(cast(Any, member), stream, Caller("token"))
+    SnapshotStream(cast(Any, member), stream, Caller("token")).receive(b"")
     change(member, AuthOp.USER_CHANGE_PASSWORD, ma.AuthUserChangePasswordRequest(changed))
     member.give(Mock(size_bytes=0, next_chunk=lambda: None))
     assert (stream.error == PERMISSION_DENIED) == (changed == "root")

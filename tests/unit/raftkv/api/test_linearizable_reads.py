@@ -14,8 +14,8 @@ from etcdwire import messages_lock as ml
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT
 from etcdwire.protobuf import Message, decode, encode
 from raftkv.api.access import Caller, Level
-from raftkv.api.host import Waiter
 from raftkv.api.v3.lock import Observation
+from raftkv.api.waiters import ReadyWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
 from tests.kit.one_member import METHODS, Answer, OneMember, Stream
@@ -30,9 +30,9 @@ class Unconfirmed(OneMember):
 
     def __init__(self) -> None:
         super().__init__()
-        self.waiting: list[Waiter] = []
+        self.waiting: list[ReadyWaiter] = []
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         self.waiting.append(waiter)
 
     def confirm(self) -> None:

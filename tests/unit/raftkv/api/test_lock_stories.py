@@ -17,7 +17,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode, encode
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_grant
 from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import METHODS, Answer, OneMember
@@ -36,10 +36,10 @@ class Delaying(OneMember):
         self.deleted_at: defaultdict[bytes, set[int]] = defaultdict(set)
         """By key, the revisions that its unlocks have left the store at."""
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         self.delayed.append(partial(self._carry_out, command, waiter))
 
-    def _carry_out(self, command: bytes, waiter: Waiter) -> None:
+    def _carry_out(self, command: bytes, waiter: ResultWaiter) -> None:
         """A member may apply further entries before it answers."""
         answer = partial(waiter.applied, self.apply(command))
         if command[0] == CommandKind.DELETE_RANGE:
@@ -50,7 +50,7 @@ class Delaying(OneMember):
         else:
             answer()
 
-    def read(self, waiter: Waiter) -> None:
+    def read(self, waiter: ReadyWaiter) -> None:
         fail = partial(waiter.rejected, Rejected([], Rejection.LEADER_CHANGED))
         self.delayed.append(fail if self.chance.random() < 0.2 else waiter.ready)
 

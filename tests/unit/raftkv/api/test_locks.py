@@ -8,8 +8,8 @@ from etcdwire import messages as m
 from etcdwire import messages_lock as ml
 from etcdwire.protobuf import decode, encode
 from raftkv.api.access import Caller
-from raftkv.api.host import Waiter
 from raftkv.api.v3.lock import PROMPT_MS, Observation
+from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.codecs.commands import encode_grant
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.machine import Machine
@@ -134,7 +134,7 @@ def test_who_asks_again_keeps_the_lock_however_late_the_first_call_is_given_up(
         member.must(
             "Compact", m.CompactionRequest(member.machine.kv.revision), m.CompactionResponse
         )
-    commands: list[tuple[bytes, Waiter]] = []
+    commands: list[tuple[bytes, ResultWaiter]] = []
     monkeypatch.setattr(member, "propose", lambda *one: commands.append(one))
     assert gone.closed is not None
     gone.closed()
@@ -158,7 +158,7 @@ def test_a_lock_is_answered_with_a_revision_at_which_it_was_held(
     """Clients fence with it. A member that lags applies the release before it answers."""
     member = with_leases(2)
     lock(member, 1)
-    commands: list[tuple[bytes, Waiter]] = []
+    commands: list[tuple[bytes, ResultWaiter]] = []
     with monkeypatch.context() as lagging:
         lagging.setattr(member, "propose", lambda *one: commands.append(one))
         waiting = lock(member, 2)
@@ -182,7 +182,7 @@ def test_a_change_is_answered_with_its_own_revision(
         "Proclaim": ml.ProclaimRequest(leader, b"b"),
         "Resign": ml.ResignRequest(leader),
     }[method]
-    commands: list[tuple[bytes, Waiter]] = []
+    commands: list[tuple[bytes, ResultWaiter]] = []
     with monkeypatch.context() as lagging:
         lagging.setattr(member, "propose", lambda *one: commands.append(one))
         answer = member.call(method, request)
@@ -291,9 +291,9 @@ class Batching(OneMember):
         super().__init__()
         self.store = CountingStore(NoRows())
         self.machine = Machine(self.store, TreeV2())
-        self.proposed: list[tuple[bytes, Waiter]] = []
+        self.proposed: list[tuple[bytes, ResultWaiter]] = []
 
-    def propose(self, command: bytes, waiter: Waiter) -> None:
+    def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         self.proposed.append((command, waiter))
 
     def count_looked(self) -> int:

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftkv.api.access import Caller
-from raftkv.api.v3.snapshot import PENDING_BYTES, UNREAD, UNREAD_MAX_S, snapshot
+from raftkv.api.v3.snapshot import PENDING_BYTES, UNREAD, UNREAD_MAX_S, SnapshotStream
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_only_a_long_pause_ends_a_snapshot(pause_s, errors):
         pending_bytes=lambda: PENDING_BYTES + 1 if sent_s and now_s < sent_s[-1] + pause_s else 0,
         finish=Mock(),
     )
-    snapshot(host, stream, Caller())
+    SnapshotStream(host, stream, Caller()).receive(b"")
     while timers:
         delay_s, call = timers.pop()
         now_s += delay_s

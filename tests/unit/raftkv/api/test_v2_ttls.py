@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.api.host import Waiter
 from raftkv.api.pages.http import HttpRequest
 from raftkv.api.v2 import keys
+from raftkv.api.waiters import ReadyWaiter
 from raftkv.values import Term
 from tests.kit.one_member import HttpAnswer, OneMember
 
@@ -16,7 +16,7 @@ def test_it_begins_after_a_read_within_one_term(elections_count: int) -> None:
     """Only then the leader's time has come ahead of the answer."""
 
     class Paused(OneMember):
-        def read(self, waiter: Waiter) -> None:
+        def read(self, waiter: ReadyWaiter) -> None:
             if self.term < last_term:
                 self.term = Term(self.term + 1)
             else:

@@ -24,7 +24,7 @@ from etcdwire.messages import (
 from etcdwire.messages_auth import AuthRoleAddRequest
 from etcdwire.own_services import standby as sm
 from etcdwire.protobuf import encode
-from raftkv.api.host import Waiter
+from raftkv.api.waiters import ResultWaiter
 from raftkv.auth.state import AuthOp
 from raftkv.lease import limits
 from raftkv.replica.codecs.commands import CommandKind, encode_grant, encode_lease_expire
@@ -138,7 +138,7 @@ def test_of_two_standbys_that_take_over_at_once_one_is_refused() -> None:
     host = Host()
     other = encode_standby(StandbyCommand(StandbyOp.HAND_OVER, other="http://b", source_id=3))
 
-    def propose(command: bytes, waiter: Waiter) -> None:
+    def propose(command: bytes, waiter: ResultWaiter) -> None:
         results = host.machine.apply(Index(11), host.term, (command, other), True)
         waiter.applied(results[0])
 
@@ -156,7 +156,7 @@ def test_a_primary_hands_over_no_half_of_an_expired_lease(expires: str) -> None:
         host.must("Put", PutRequest(b"%d" % number, lease=7), PutResponse)
     expiry = encode_lease_expire(host.term, [7])
 
-    def propose_behind_expiry(command: bytes, waiter: Waiter) -> None:
+    def propose_behind_expiry(command: bytes, waiter: ResultWaiter) -> None:
         del host.propose
         host.apply(expiry)
         host.propose(command, waiter)
@@ -214,7 +214,9 @@ def test_a_new_cluster_that_is_to_follow_does_not_say_that_there_are_no_keys() -
     report = part.report()
     assert report is not None
     assert "once all members" in report.error
-    host.must("Put", PutRequest(b"k"), PutResponse)  # through a member that does not know
+    host.apply(
+        bytes((CommandKind.PUT,)) + encode(PutRequest(b"k"))
+    )  # from a member that does not know
     part.tick()
     assert host.must("Range", RangeRequest(b"k"), RangeResponse).count == 1
 

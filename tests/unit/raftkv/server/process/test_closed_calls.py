@@ -43,9 +43,9 @@ DOCUMENTS = {
     b"/v3/lock/lock": b'{"name":"bA==","lease":2}',
 }
 MESSAGES: dict[bytes, Message] = {
-    services.WATCH_PATH: m.WatchRequest(m.WatchCreateRequest(b"k")),
-    services.KEEP_ALIVE_PATH: m.LeaseKeepAliveRequest(1),
-    services.OBSERVE_PATH: ml.LeaderRequest(b"l"),
+    b"/etcdserverpb.Watch/Watch": m.WatchRequest(m.WatchCreateRequest(b"k")),
+    b"/etcdserverpb.Lease/LeaseKeepAlive": m.LeaseKeepAliveRequest(1),
+    b"/v3electionpb.Election/Observe": ml.LeaderRequest(b"l"),
     b"/v3lockpb.Lock/Lock": ml.LockRequest(b"l", 2),
 }
 
@@ -147,7 +147,7 @@ class WithWorker(Direct):
 
     def make_codec(self, connection: Connection, is_http2: bool) -> Codec:
         settings: Any = SimpleNamespace(
-            max_request_bytes=1 << 20, body_bytes_max=1 << 20, streamed_methods=services.STREAMED
+            max_request_bytes=1 << 20, unary_methods=services.UNARY_BY_PATH
         )
         if not is_http2:
             self.carried = CarriedRequests(self.member, 1, self.plane, ("", ""))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from raftkv.api.calls import Confirmation
+from raftkv.api.waiters import OnReady
 from raftkv.replica.codecs.commands import encode_expire
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.server.process.steady_clock import APPROACH, SteadyClock, ToldTime
@@ -98,7 +98,7 @@ class Follower(Machine):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.reads: list[Confirmation] = []
+        self.reads: list[OnReady] = []
         self.told = ToldTime(self.clock, self.reads.append)
         self.hear(behind_s=0)
 

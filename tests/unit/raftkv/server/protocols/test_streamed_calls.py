@@ -105,7 +105,7 @@ def test_what_is_no_message_is_told_so(path: bytes, caplog: pytest.LogCaptureFix
     assert not caplog.records, "it is the client's mistake, not ours"
 
 
-@pytest.mark.parametrize("path", [path for path in STREAMED if STREAMED[path] == "server_stream"])
+@pytest.mark.parametrize("path", [path for path in STREAMED if STREAMED[path].takes_one])
 def test_a_call_without_its_request_ends(path: bytes) -> None:
     stream = call(ClientEnd(ClientPolicy(), speaks_http2=True), path, end=True)
     assert stream.headers[b"grpc-status"] == b"13"

@@ -11,6 +11,7 @@ from etcdwire import messages as m
 from etcdwire.http import grpc
 from etcdwire.http.http2_head import Head
 from etcdwire.protobuf import Message, encode
+from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.relays import Gathering, RelayedCalls
 
@@ -67,7 +68,9 @@ def test_only_what_needs_nothing_special(kind: int, message: Message, expected: 
 def test_calls_keep_their_headers_when_others_take_the_slots() -> None:
     """Requests of many users may come over one connection, through a proxy."""
     link = Link()
-    settings = SimpleNamespace(max_request_bytes=1 << 20, streamed_methods=(), max_txn_ops=128)
+    settings = SimpleNamespace(
+        max_request_bytes=1 << 20, unary_methods=UNARY_BY_PATH, max_txn_ops=128
+    )
     gathering = Gathering(cast(Any, link), cast(Any, settings))
     calls = RelayedCalls(
         cast(Any, None), cast(Any, link), 1, cast(Any, settings), gathering, print

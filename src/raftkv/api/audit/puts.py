@@ -1,32 +1,38 @@
-"""A put over gRPC beside an audit log.
+"""The fast path for auditing puts.
 
-Most logged calls are such. Key and revision reach the log from where they are known anyway: decoding
-request and answer again would cost more than making the line.
+Most logged calls are puts. Their key and revision reach the log from the handler: decoding the request
+and the response again would cost more than writing the line.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import Final
 
 from etcdwire.errors import ApiError
-from raftkv.api.audit.lines import PUT, AuditSink, Sender, request_of_put
-from raftkv.api.calls import Call, WriteWaiter, note_done, propose_as
+from raftkv.api.access import Level
+from raftkv.api.audit.lines import AuditSink, Sender, request_of_put
+from raftkv.api.calls import BodyWriter, Call, WriteWaiter, note_done, propose_as
 from raftkv.api.host import Host
-from raftkv.api.services import UNARY_BY_PATH
 from raftkv.api.v3.kv import PUT_COMMAND, accept_put
-from raftkv.server.protocols.grpc_calls import UnaryCall
 
 
-class AuditedPut(UnaryCall):
-    """The call, and the method that serves it (``access.Method``)."""
+class AuditedPut:
+    """Both the call (``calls.Call``) and the method that serves it (``access.Method``)."""
 
-    __slots__ = ("began_s", "key", "message", "sender", "sink")  # cheaper without an __init__
-    began_s: float
-    message: bytes
-    sender: Sender
-    sink: AuditSink
-    level: Final = UNARY_BY_PATH[PUT].level
+    __slots__ = ("_call", "began_s", "key", "message", "sender", "sink")
+    identity: Final = None
+    level: Final = Level.USER
+
+    def __init__(
+        self, call: Call, sink: AuditSink, message: bytes, sender: Sender, began_s: float
+    ) -> None:
+        self._call = call
+        self.sink = sink
+        self.message = message
+        self.sender = sender
+        self.began_s = began_s
 
     def handler(self, host: Host, call: Call, data: bytes) -> None:
         """Do what ``kv.put`` does; ``call`` is this one, or its guard while auth is on."""
@@ -35,13 +41,22 @@ class AuditedPut(UnaryCall):
         waiter.put = self
         propose_as(host, call.identity, PUT_COMMAND + data, waiter)
 
+    def on_close(self, callback: Callable[[], None] | None) -> None:
+        self._call.on_close(callback)
+
+    def begin(self, length: int) -> BodyWriter | None:
+        return self._call.begin(length)
+
+    def ok(self, body: bytes) -> None:
+        self._call.ok(body)
+
     def fail(self, error: ApiError) -> None:
-        """Answer with a status only, and log it."""
+        """Log the error and answer with it."""
         put = b"", 0, self.sender, self.began_s, self.message, b""
         failed = request_of_put(put, time.time())
         failed.error = error.message
         self.sink.note(failed)
-        super().fail(error)
+        self._call.fail(error)
 
 
 class _AuditedWaiter(WriteWaiter):

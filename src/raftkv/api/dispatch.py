@@ -1,0 +1,177 @@
+"""The one way into the v3 API, for gRPC, JSON and WebSockets alike.
+
+A transport decodes a request, finds its method in ``services`` and passes it here. The dispatcher
+counts and audits the call, checks for a leader, authorizes the caller and runs the handler. It turns
+every exception into the call's error.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol
+
+from etcdwire.errors import NO_LEADER, ApiError, Code, internal_error
+from etcdwire.protobuf import DecodeError
+from raftkv.api.access import GuardedCall, Method, admit, caller_of
+from raftkv.api.audit.calls import audit, audit_messages, sender_of
+from raftkv.api.audit.lines import NO_SENDER, PUT, Sender
+from raftkv.api.audit.puts import AuditedPut
+from raftkv.api.calls import Call, OutStream, StreamHandler, undecodable
+from raftkv.api.host import Host
+from raftkv.api.measures.figures import Outcome, TimedOutcome
+from raftkv.api.services import Streamed, Unary
+from raftkv.values import NO_MEMBER
+
+GRPC_OVERHEAD_BYTES: Final = 512 << 10
+"""etcd's allowance above the request limit, beyond which gRPC itself refuses a message."""
+_LOG: Final = logging.getLogger("raftkv.api")
+
+Metadata = dict[bytes, bytes]
+"""gRPC metadata or HTTP headers, with lower-case names."""
+
+
+class Client(Protocol):
+    """The connection that a request arrives on."""
+
+    @property
+    def common_name(self) -> str:
+        """The CN of the client's certificate; empty unless the listener requires one."""
+
+    @property
+    def remote(self) -> str:
+        """The client's address."""
+
+
+def too_large(size_bytes: int, limit_bytes: int) -> ApiError:
+    """Return gRPC's error for a message above its limit."""
+    text = f"grpc: received message larger than max ({size_bytes} vs. {limit_bytes})"
+    return ApiError(Code.RESOURCE_EXHAUSTED, text)
+
+
+def _requires_leader(metadata: Metadata) -> bool:
+    """Whether the client prefers an error to waiting for a leader."""
+    return (metadata.get(b"hasleader") or metadata.get(b"grpc-metadata-hasleader")) == b"true"
+
+
+def _to_api_error(error: Exception, path: bytes) -> ApiError:
+    if isinstance(error, ApiError):
+        return error
+    if isinstance(error, DecodeError):
+        return undecodable(error)
+    _LOG.error("call %s failed", path.decode(), exc_info=error)
+    return internal_error(error)
+
+
+class Dispatcher:
+    """Serves the calls of one client."""
+
+    __slots__ = ("_client", "_client_id", "_host", "_sender", "_sender_metadata")
+
+    def __init__(self, host: Host, client: Client, client_id: int) -> None:
+        """``client_id``: calls with the same number share one queue for expensive reads."""
+        self._host = host
+        self._client = client
+        self._client_id = client_id
+        self._sender = NO_SENDER
+        self._sender_metadata: Metadata | None = None
+
+    def count(self, path: bytes, size_bytes: int = 0) -> Outcome:
+        """Count a call that starts. The transport reports its end to the result."""
+        counter = self._host.figures.methods[path]
+        counter.started += 1
+        counter.received_bytes += size_bytes
+        return counter if counter.handling is None else TimedOutcome(counter)
+
+    def call(self, method: Unary, metadata: Metadata, call: Call, message: bytes) -> None:
+        """Serve a unary call."""
+        host = self._host
+        host.turns.client = self._client_id
+        served: Method = method
+        sink = host.audit
+        if sink is not None:
+            sender = self.find_sender(metadata)
+            if method.path == PUT:
+                call = served = AuditedPut(call, sink, message, sender, time.time())
+            else:
+                call = audit(host, call, method.path, message, sender)
+        try:
+            if host.leader_id == NO_MEMBER and _requires_leader(metadata):
+                call.fail(NO_LEADER)
+            elif host.machine.auth.enabled:
+                caller = caller_of(metadata, self._client.common_name)
+                GuardedCall(host, call, caller, served, message).run()
+            else:
+                served.handler(host, call, message)
+        except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
+            call.fail(_to_api_error(error, method.path))
+
+    def open(self, method: Streamed, metadata: Metadata, stream: OutStream) -> OpenCall | None:
+        """Start a streaming call; None if it has ended already."""
+        host = self._host
+        host.turns.client = self._client_id
+        if _requires_leader(metadata):
+            if host.leader_id == NO_MEMBER:
+                stream.finish(NO_LEADER)
+                return None
+            host.streams_needing_leader.add(stream)
+        caller = caller_of(metadata, self._client.common_name)
+        try:
+            handler = method.open(host, stream, caller)
+        except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
+            stream.finish(_to_api_error(error, method.path))
+            return None
+        handle = partial(_handle, handler, stream, method.path)
+
+        def authorize(message: bytes) -> None:
+            admit(host, caller, method.level, partial(handle, message), stream.finish)
+
+        receive: Callable[[bytes], None] = authorize if method.takes_one else handle
+        if host.audit is not None:
+            receive = audit_messages(host, receive, method.path, self.find_sender(metadata))
+        return OpenCall(receive, handler)
+
+    def find_sender(self, metadata: Metadata) -> Sender:
+        """Return whom the audit log names; cached while calls carry the same metadata."""
+        if metadata is not self._sender_metadata:
+            caller = caller_of(metadata, self._client.common_name)
+            self._sender = sender_of(self._host, caller, self._client.remote)
+            self._sender_metadata = metadata if self._sender.find_again is None else None
+        return self._sender
+
+
+class OpenCall:
+    """The receiving half of a streaming call; see ``StreamHandler``."""
+
+    __slots__ = ("close", "half_close", "receive")
+
+    def __init__(self, receive: Callable[[bytes], None], handler: StreamHandler) -> None:
+        self.receive = receive
+        self.half_close = handler.half_close
+        self.close = handler.close
+
+
+def _handle(handler: StreamHandler, stream: OutStream, path: bytes, message: bytes) -> None:
+    if not stream.is_open:  # the client left while its token was checked
+        return
+    try:
+        handler.receive(message)
+    except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
+        stream.finish(_to_api_error(error, path))
+
+
+def may_batch(host: Host, path: bytes) -> bool:
+    """Whether simple calls of a method need nothing from the dispatcher but counting.
+
+    Only then may a worker process submit many of them at once (``server.workers.gathered``).
+    """
+    machine, sink = host.machine, host.audit
+    return not (
+        machine.auth.enabled
+        or machine.is_guarded
+        or host.leader_id == NO_MEMBER
+        or host.figures.methods[path].handling is not None
+        or (sink is not None and (sink.reads or path.endswith(b"/Txn")))
+    )

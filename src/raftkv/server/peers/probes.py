@@ -1,0 +1,50 @@
+"""Round trips to peers, for etcd's metric. Heartbeats measure them only on the leader."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import time
+from collections.abc import Callable
+from typing import Final
+from urllib.parse import urlsplit
+
+from raftkv.server.trust.contexts import PEER_SERVER_NAME
+
+FIRST_PROBE_S: Final = 2.0
+PROBE_EVERY_S: Final = 30.0
+"""As often as etcd probes its peers."""
+PROBE_TIMEOUT_S: Final = 5.0
+_REQUEST: Final = b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
+
+
+async def keep_probing(
+    url: str, get_context: Callable[[], ssl.SSLContext | None], observe: Callable[[float], None]
+) -> None:
+    """Report the seconds of each round trip, until cancelled. The link reports failures."""
+    await asyncio.sleep(FIRST_PROBE_S)
+    while True:
+        with contextlib.suppress(OSError, asyncio.TimeoutError):
+            observe(await asyncio.wait_for(_probe(url, get_context()), PROBE_TIMEOUT_S))
+        await asyncio.sleep(PROBE_EVERY_S)
+
+
+async def _probe(url: str, context: ssl.SSLContext | None) -> float:
+    """Time one request, without the handshakes."""
+    parts = urlsplit(url)
+    is_tls = parts.scheme == "https"
+    reader, writer = await asyncio.open_connection(
+        parts.hostname,
+        parts.port,
+        ssl=context if is_tls else None,
+        server_hostname=PEER_SERVER_NAME if is_tls else None,
+    )
+    try:
+        began_s = time.monotonic()
+        writer.write(_REQUEST)
+        if not await reader.read(1024):
+            raise ConnectionResetError(f"{url} closed the connection")
+        return time.monotonic() - began_s
+    finally:
+        writer.close()

@@ -1,0 +1,214 @@
+"""Every method behaves alike over every transport, under every condition that the dispatcher checks."""
+
+from __future__ import annotations
+
+import base64
+import json
+from dataclasses import dataclass, field
+
+import pytest
+
+from etcdwire import messages as m
+from etcdwire import messages_auth as ma
+from etcdwire import messages_lock as ml
+from etcdwire.errors import HTTP_STATUS, NO_LEADER, Code
+from etcdwire.http import grpc
+from etcdwire.protobuf import encode
+from etcdwire.texts.json_v3 import dumps
+from kvclient.connections.connection import request_headers
+from raftkv.api.access import Caller, Level
+from raftkv.api.host import Limits
+from raftkv.api.measures import metrics
+from raftkv.api.services import STREAMED, UNARY, UNARY_BY_PATH
+from raftkv.server.settings.client_policy import ClientPolicy
+from raftkv.values import NO_MEMBER
+from tests.kit.client_end import ClientEnd
+
+PUT = UNARY_BY_PATH[b"/etcdserverpb.KV/Put"]
+WATCH = STREAMED[b"/etcdserverpb.Watch/Watch"]
+OBSERVE = STREAMED[b"/v3electionpb.Election/Observe"]
+ROOT = Caller("", "root")
+CASES = [
+    pytest.param(method, transport, id=f"{method.path.decode()[1:]}-{transport}")
+    for method in (*UNARY, *STREAMED.values())
+    for transport in ("grpc", "json")
+    if transport == "grpc" or method.gateway
+]
+TRANSPORTS = pytest.mark.parametrize("transport", ["grpc", "json"])
+
+
+@dataclass
+class Member:
+    """One member behind a real HTTP/2 connection."""
+
+    end: ClientEnd = field(default_factory=lambda: ClientEnd(ClientPolicy(), speaks_http2=True))
+
+    @property
+    def host(self):
+        return self.end.host
+
+    def send(self, headers, body, *, end=True):
+        session = self.end.session
+        stream = session.streams[session.request(headers, body, end=end)]
+        self.end.connection.data_received(session.take_output())
+        self.end.loop.run(0.1)
+        return stream
+
+    def post(self, path, body, **metadata):
+        headers = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", path.encode())]
+        headers += [(b"grpc-metadata-" + k.encode(), v.encode()) for k, v in metadata.items()]
+        return self.send(tuple(headers), body)
+
+    def open(self, method, transport, request=None, **metadata):
+        request = request or method.request()
+        if transport == "json":
+            return self.post(f"/v3{method.gateway}", dumps(request), **metadata)
+        pairs = tuple((name.encode(), value.encode()) for name, value in metadata.items())
+        headers = request_headers(b"http", b"x", method.path, pairs)
+        return self.send(headers, grpc.frame(encode(request)))
+
+    def call(self, method, transport, request=None, **metadata):
+        """Return the call's gRPC code; None while it is open."""
+        return code_of(self.open(method, transport, request, **metadata))
+
+    def enable_auth(self):
+        """Return the token of a user who may read and write the keys below `e/`."""
+        must = self.host.must
+        for name in ("root", "user"):
+            must("UserAdd", ma.AuthUserAddRequest(name, "p"), ma.HeaderOnly)
+            must("RoleAdd", ma.AuthRoleAddRequest(name), ma.HeaderOnly)
+            must("UserGrantRole", ma.AuthUserGrantRoleRequest(name, name), ma.HeaderOnly)
+        grant = ma.AuthRoleGrantPermissionRequest("user", ma.Permission(2, b"e/", b"e0"))
+        must("RoleGrantPermission", grant, ma.HeaderOnly)
+        must("AuthEnable", ma.Nothing(), ma.HeaderOnly)
+        login = ma.AuthenticateRequest("user", "p")
+        return must("Authenticate", login, ma.AuthenticateResponse).token
+
+    def read_metric(self, name):
+        lines = metrics.render(self.host).decode().splitlines()
+        return next(int(line.split()[-1]) for line in lines if line.startswith(f"{name} "))
+
+
+def code_of(stream):
+    if not stream.is_ended:
+        return None
+    if b"grpc-status" in stream.headers:
+        return Code(int(stream.headers[b"grpc-status"]))
+    return Code(json.loads(stream.data.splitlines()[-1]).get("code", 0))
+
+
+@pytest.mark.parametrize(("method", "transport"), CASES)
+def test_a_call_that_requires_a_leader_fails_at_once_without_one(method, transport):
+    member = Member()
+    member.host.leader_id = NO_MEMBER
+    stream = member.open(method, transport, hasleader="true")
+    assert code_of(stream) == Code.UNAVAILABLE
+    if transport == "json":
+        assert stream.headers[b":status"] == b"503"
+        assert json.loads(stream.data)["message"] == "etcdserver: no leader"
+    counter = member.host.figures.methods[method.path]
+    assert (counter.started, counter.ok, counter.failed) == (1, 0, {Code.UNAVAILABLE: 1})
+
+
+@pytest.mark.parametrize(("method", "transport"), CASES)
+def test_a_method_checks_the_permission_that_it_declares(method, transport):
+    member = Member()
+    token = member.enable_auth()
+    if method is WATCH:  # as in etcd, the stream stays open and each watch is refused
+        create = m.WatchRequest(m.WatchCreateRequest(b"k"))
+        assert b"invalid auth token" in member.open(method, transport, create, token="x").data
+        return
+    unknown = member.call(method, transport, token="x")
+    assert (unknown == Code.UNAUTHENTICATED) == (method.level is not Level.OPEN)
+    if method.level is Level.ROOT:
+        assert member.call(method, transport, token=token) == Code.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize(("method", "transport"), CASES)
+def test_every_call_is_counted_once(method, transport):
+    member = Member()
+    member.call(method, transport)
+    member.host.deliver_once()
+    member.end.abort()
+    counter = member.host.figures.methods[method.path]
+    member.host.later.clear()  # a long poll holds its call
+    assert counter.started == counter.ok + sum(counter.failed.values()) == 1
+
+
+@TRANSPORTS
+def test_traffic_metrics_count_messages_and_nothing_else(transport):
+    member = Member()
+    request = m.PutRequest(b"key", b"value")
+    for _ in range(5):
+        assert member.call(PUT, transport, request) == Code.OK
+    member.send(((b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/metrics")), b"")
+    response = member.host.call("Put", request).body
+    assert member.host.figures.methods[PUT.path].ok == 5
+    traffic = "etcd_network_client_grpc_{}_bytes_total"
+    assert member.read_metric(traffic.format("received")) == 5 * len(encode(request))
+    assert member.read_metric(traffic.format("sent")) == 5 * len(response)
+
+
+@TRANSPORTS
+def test_ranges_and_transactions_have_etcds_counters(transport):
+    member = Member()
+    member.call(UNARY_BY_PATH[b"/etcdserverpb.KV/Range"], transport, m.RangeRequest(b"k"))
+    member.call(UNARY_BY_PATH[b"/etcdserverpb.KV/Txn"], transport)
+    assert member.read_metric("etcd_mvcc_range_total") == 1
+    assert member.read_metric("etcd_mvcc_txn_total") == 1
+
+
+def test_a_stream_to_an_unknown_service_is_refused_before_it_ends():
+    path = b"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
+    stream = Member().send(request_headers(b"http", b"x", path, ()), grpc.frame(b""), end=False)
+    assert code_of(stream) == Code.UNIMPLEMENTED
+
+
+@TRANSPORTS
+def test_observe_outlives_its_token_but_not_its_right(transport):
+    member = Member()
+    token = member.enable_auth()
+    host = member.host
+    stream = member.open(OBSERVE, transport, ml.LeaderRequest(b"e"), token=token)
+
+    def change_users(name, request):
+        host.must(name, request, ma.HeaderOnly, ROOT)
+        for listener in list(host.watch_streams):
+            listener.recheck()
+        member.end.loop.run(0.1)
+
+    host.now_ms += 24 * 3600 * 1000
+    change_users("UserAdd", ma.AuthUserAddRequest("another", "p"))
+    assert code_of(stream) is None
+    change_users("UserRevokeRole", ma.AuthUserRevokeRoleRequest("user", "user"))
+    assert code_of(stream) == Code.PERMISSION_DENIED
+
+
+@pytest.mark.parametrize(
+    ("size", "code"),
+    [(15_000, Code.OK), (16_000, Code.INVALID_ARGUMENT), (600_000, Code.RESOURCE_EXHAUSTED)],
+)
+def test_json_has_the_size_limits_of_grpc_however_it_escapes(size, code):
+    member = Member()
+    member.host.limits = Limits(128, 15_728, 2 << 30)
+    value = base64.b64encode((b"\xff" + bytes(2)) * (size // 3)).replace(b"/", rb"\/")
+    stream = member.post("/v3/kv/put", b'{"key":"aw==","value":"%b"}' % value)
+    assert code_of(stream) == code
+    assert int(stream.headers[b":status"]) == HTTP_STATUS[code]
+
+
+def test_a_json_stream_error_has_the_fields_that_lua_resty_etcd_reads():
+    member = Member()
+    stream = member.open(
+        WATCH, "json", m.WatchRequest(m.WatchCreateRequest(b"k")), hasleader="true"
+    )
+    (open_stream,) = member.host.streams_needing_leader
+    open_stream.finish(NO_LEADER)
+    member.end.loop.run(0.1)
+    assert json.loads(stream.data.splitlines()[-1])["error"] == {
+        "code": 14,
+        "grpc_code": 14,
+        "http_code": 503,
+        "http_status": "Service Unavailable",
+        "message": "etcdserver: no leader",
+    }
