@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from etcdwire.changes.rows import key_of, lease_of, origin_of
 
@@ -16,8 +16,8 @@ class DictRows:
     def get_row(self, row_id: int) -> bytes | None:
         return self.rows.get(row_id)
 
-    def get_rows(self, row_ids: list[int]) -> list[bytes]:
-        return [self.rows[i] for i in row_ids if i in self.rows]
+    def get_rows(self, row_ids: Iterable[int]) -> Iterator[bytes | None]:
+        return map(self.get_row, row_ids)
 
     def scan_rows(self, first: int, end: int) -> Iterator[tuple[int, bytes]]:
         for row_id in sorted(i for i in self.rows if first <= i < end):

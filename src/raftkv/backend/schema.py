@@ -19,6 +19,7 @@ Format 1 had ``meta``, ``rows`` and ``v2`` only; it is read as one without the o
 from __future__ import annotations
 
 import enum
+import struct
 from typing import Final
 
 FORMAT_VERSION: Final = 2
@@ -61,6 +62,8 @@ META_STANDBY: Final = b"standby"
 
 LOCAL_META: Final = frozenset({META_CLUSTER_ID, META_MEMBER_ID})
 """Facts about this directory, not about the replicated state: never part of a snapshot."""
+NUMBER: Final = struct.Struct(">Q")
+"""``encode_number`` for loops over many rows."""
 
 
 def encode_number(value: int) -> bytes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Protocol
 
 from etcdwire.errors import LEASE_NOT_FOUND
@@ -14,8 +14,8 @@ class ReadView(Protocol):
     def get_row(self, row_id: int) -> bytes | None:
         """The KeyValue bytes of one row."""
 
-    def get_rows(self, row_ids: list[int]) -> list[bytes]:
-        """The KeyValue bytes of several rows, those that are there."""
+    def get_rows(self, row_ids: Iterable[int]) -> Iterator[bytes | None]:
+        """``get_row`` for several rows; each is read when it is asked for."""
 
     def scan_rows(self, first: int, end: int) -> Iterator[tuple[int, bytes]]:
         """Rows with first <= row id < end."""
@@ -28,9 +28,9 @@ class NoRows:
         """There is none."""
         return None
 
-    def get_rows(self, row_ids: list[int]) -> list[bytes]:  # noqa: ARG002 - see ``ReadView``
+    def get_rows(self, row_ids: Iterable[int]) -> Iterator[bytes | None]:
         """There are none."""
-        return []
+        return map(self.get_row, row_ids)
 
     def scan_rows(
         self,

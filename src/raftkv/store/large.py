@@ -14,8 +14,18 @@ from typing import Final, Protocol
 
 from etcdwire.changes.rows import key_of, lease_of, origin_of
 from raftkv.store import limits
+from raftkv.store.block_counts import BlockCounts
 from raftkv.store.interfaces import ReadView
-from raftkv.store.mvcc import ROW_END, SUB_BITS, KeyValueStore, Origin, bounds_of, main_revision
+from raftkv.store.key_history import last_row_id
+from raftkv.store.key_log import KeyLog
+from raftkv.store.mvcc import (
+    ROW_END,
+    SUB_BITS,
+    KeyValueStore,
+    Origin,
+    bounds_of,
+    main_revision,
+)
 
 _NOW: Final = ROW_END - 1
 _UNKNOWN: Final = 1 << 62
@@ -71,7 +81,7 @@ class IndexedView(ReadView, Protocol):
 class LargeStore(KeyValueStore):
     """All keys and revisions of one member."""
 
-    __slots__ = ("_flushed", "_forget_next", "_fresh", "_live_count", "_unordered")
+    __slots__ = ("_blocks", "_flushed", "_forget_next", "_fresh", "_live_count", "_unordered")
 
     def __init__(
         self, view: IndexedView, revision: int, compact_revision: int, live: int, forgotten: int
@@ -90,6 +100,8 @@ class LargeStore(KeyValueStore):
         self.compact_revision = compact_revision
         self._flushed = view.index
         self._live_count = live
+        self._blocks = BlockCounts()
+        self._created, self._deleted = KeyLog(revision), KeyLog(revision)
         self._fresh: dict[bytes, list[int]] = {}
         """Rows in the overlay, by key; ascending."""
         self._unordered: set[bytes] = set()
@@ -198,6 +210,8 @@ class LargeStore(KeyValueStore):
         self._add(key, row_id)
         if not previous or previous & 1:
             self._live_count += 1
+            self._blocks.add(key, 1)
+            self._created.add(main, key)
             return (main, 1), 0
         return (created, version + 1), previous
 
@@ -205,7 +219,9 @@ class LargeStore(KeyValueStore):
         previous = self._newest(key)
         self._add(key, row_id)
         live = 0 if previous & 1 else previous
-        self._live_count += (not row_id & 1) - bool(live)
+        change = (not row_id & 1) - bool(live)
+        self._live_count += change
+        self._blocks.add(key, change)
         return live
 
     def _note_deletions(self, keys: list[bytes], row_ids: list[int]) -> None:
@@ -219,6 +235,7 @@ class LargeStore(KeyValueStore):
                     unlisted.append(key)
         self._order.add_all(unlisted)
         self._live_count -= len(keys)
+        self._blocks.remove_all(keys)
 
     # --- forgetting -------------------------------------------------------------------------
 
@@ -265,7 +282,7 @@ class LargeStore(KeyValueStore):
         return (main_revision(row_id), created, version) if is_there else (0, 0, 0)
 
     def row_ids(self, key: bytes, range_end: bytes, revision: int) -> list[int]:
-        until = _last_of(revision)
+        until = last_row_id(revision)
         if not range_end:
             row_id = self._live(key, until)
             return [row_id] if row_id else []
@@ -282,22 +299,77 @@ class LargeStore(KeyValueStore):
         count = self._flushed.count_at_most(first, end, limits.KEYS_COUNTED)
         if count >= limits.KEYS_COUNTED:
             return _UNKNOWN
-        return count + self._order.count_at_most(first, end)
+        return count + self._order.count(first, end)
 
     def visible_from(
         self, first: bytes, range_end: bytes, revision: int, keys_max: int
     ) -> Iterator[tuple[bytes, int]]:
-        found = self._scan(*bounds_of(first, range_end), _last_of(revision))
+        found = self._scan(*bounds_of(first, range_end), last_row_id(revision))
         for key, row_id in islice(found, keys_max):
             yield key, 0 if row_id & 1 else row_id
 
-    def count_from(
-        self, first: bytes, range_end: bytes, revision: int, steps_max: int
+    def existing_from(
+        self, first: bytes, range_end: bytes, revision: int, keys_max: int
+    ) -> tuple[list[bytes], list[int], bytes | None]:
+        # All keys, also those created after the revision: passing over them takes time as well.
+        until = last_row_id(revision)
+        keys: list[bytes] = []
+        row_ids: list[int] = []
+        for seen, (key, newest) in enumerate(self._scan(*bounds_of(first, range_end))):
+            if seen == keys_max:
+                return keys, row_ids, key
+            row_id = newest if newest <= until else self._newest(key, until)
+            if row_id and not row_id & 1:
+                keys.append(key)
+                row_ids.append(row_id)
+        return keys, row_ids, None
+
+    def rows_from_index(self, keys: list[bytes], row_ids: list[int]) -> list[bytes]:  # noqa: ARG002
+        """None: looking a key up again takes as long as reading its row."""
+        return [b""] * len(keys)
+
+    def _count_present(
+        self, start: bytes, end: bytes | None, steps_max: int, /
     ) -> tuple[int, bytes | None]:
-        until, end = _last_of(revision), bounds_of(first, range_end)[1]
-        listed = list(islice(self._order.scan(first, end), steps_max // _LISTED_STEPS + 1))
+        if len(self._blocks) > limits.COUNT_BLOCKS_MAX:
+            self._blocks = BlockCounts()
+        total = 0
+        rest: bytes | None = start
+        while rest is not None and (end is None or rest < end):
+            if steps_max <= 0:
+                return total, rest
+            count, rest = self._count_blocks(rest, end)
+            total += count
+            steps_max -= limits.COUNT_BLOCK_ROWS
+        return total, None
+
+    def _count_blocks(self, start: bytes, end: bytes | None) -> tuple[int, bytes | None]:
+        """Sum whole blocks, or scan a part of one: (keys that exist, where that ended)."""
+        blocks = self._blocks
+        first, block_end, is_counted = blocks.block_of(start)
+        reaches_end = end is None or (block_end is not None and block_end <= end)
+        if is_counted and first == start and reaches_end:
+            return blocks.sum_from(start, end)
+        stop = block_end if reaches_end else end
+        rows_max = limits.COUNT_BLOCK_ROWS * (2 if is_counted else 1)
+        count, rest = self._count_by_scan(start, stop, 0, rows_max)
+        if rest is None or (stop is not None and rest >= stop):
+            if not is_counted and first == start and reaches_end:
+                blocks.record(start, stop, count)
+            return count, stop
+        if is_counted:
+            blocks.forget(first)
+        else:
+            blocks.record(start, rest, count)
+        return count, rest
+
+    def _count_by_scan(
+        self, start: bytes, end: bytes | None, revision: int, steps_max: int
+    ) -> tuple[int, bytes | None]:
+        until = last_row_id(revision)
+        listed = list(islice(self._order.scan(start, end), steps_max // _LISTED_STEPS + 1))
         rest = listed[-1] + b"\0" if len(listed) > steps_max // _LISTED_STEPS else None
-        count, sooner = self._flushed.count(first, rest or end, until, steps_max)
+        count, sooner = self._flushed.count(start, rest or end, until, steps_max)
         for key in listed:
             if sooner is not None and key >= sooner:
                 break
@@ -330,7 +402,7 @@ class LargeStore(KeyValueStore):
                     yield name, -row_id
 
     def is_visible(self, row_id: int, row: bytes, revision: int) -> bool:
-        return self._live(key_of(row), _last_of(revision)) == row_id
+        return self._live(key_of(row), last_row_id(revision)) == row_id
 
     def previous_id(self, key: bytes, row_id: int) -> int:
         if main_revision(row_id) <= self.compact_revision:
@@ -347,8 +419,3 @@ class LargeStore(KeyValueStore):
     @property
     def live_count(self) -> int:
         return self._live_count
-
-
-def _last_of(revision: int) -> int:
-    """The last row id that a revision (0: now) can have."""
-    return (revision + 1 << _SHIFT) - 1 if revision > 0 else _NOW

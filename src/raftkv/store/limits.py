@@ -12,7 +12,18 @@ BLOCK_KEYS = 512
 RELEASED_ROWS = 5000
 """Leave memory in one step once they are committed: up to 10 ms in a large store."""
 BLOCKS_COUNTED = 8
-"""More blocks are estimated, not counted."""
+"""The sizes of more blocks are summed by a tree."""
+LOGGED_KEYS = 50_000
+"""Counts at an earlier revision are quick for at least so many creations, and as many deletions."""
+COUNT_BLOCK_ROWS = 256
+"""Of a large store: entries of its index that share a count. They are scanned in 0.1 ms."""
+COUNT_BLOCKS_MAX = 500_000
+"""Some 50 MB. Blocks never merge, so the store forgets them all when it has more."""
+PAGE_KEYS = 4000
+"""Looked at for an answer with a limit that is given at once, deleted keys included."""
+KEPT_PIECE_KEYS = 250
+KEPT_BYTES = 8 << 20
+"""Of a long answer without values: kept in pieces when it is measured. The rest is made twice."""
 KEYS_COUNTED = 2048
 """Of a large store: a range with more keys counts as one with very many."""
 FORGET_SLICE_ROWS = 500
@@ -21,8 +32,6 @@ FORGET_STEP_BYTES = 2048
 """Of a large store: to read so much of a row takes as long as to look for another row."""
 GARBAGE_BLOCK_ROWS = 1024
 """A block of this size is sorted in a tenth of a millisecond; larger ones would be felt."""
-ROWS_FIRST = 16
-"""Rows read before it is known how large they are."""
 CACHED_BYTES_MIN = 16 << 10
 """Smaller answers are put together as fast as they are found."""
 CACHE_BYTES_MAX = 16 << 20

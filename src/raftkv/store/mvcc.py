@@ -10,10 +10,10 @@ older ones in the backend, reached through ``ReadView``.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice, repeat, takewhile
+from itertools import compress, filterfalse, repeat, takewhile
 from typing import Final, NamedTuple
 
 from etcdwire.changes.rows import key_of, lease_of
@@ -28,12 +28,19 @@ from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from raftkv.store import limits
 from raftkv.store.interfaces import Attachments, NoLeases, ReadView
-from raftkv.store.key_history import read_origin, visible_at
+from raftkv.store.key_history import (
+    all_visible_at,
+    encode_key_rows,
+    first_needed,
+    read_histories,
+    read_origin,
+    visible_at,
+)
+from raftkv.store.key_log import KeyLog
 from raftkv.store.key_order import KeyOrder
 
 SUB_BITS: Final = 20
 _SHIFT: Final = SUB_BITS + 1
-_MASK: Final = (1 << _SHIFT) - 1
 REVISION_END: Final = 1 << (63 - _SHIFT)
 """Row ids have 63 bits: with 30,000 writes a second it takes four years to come here."""
 ROW_END: Final = 1 << 63
@@ -62,8 +69,11 @@ class KeyValueStore:
 
     __slots__ = (
         "_committed",
+        "_created",
+        "_deleted",
         "_forget_from",
         "_forget_until",
+        "_gone",
         "_gone_count",
         "_held",
         "_index",
@@ -90,8 +100,10 @@ class KeyValueStore:
         self._committed: deque[list[int]] = deque()
         """Rows that need not be in the overlay any more, in slices."""
         self._sub = 0
-        self._gone_count = 0
+        self._gone = KeyOrder()
         """Keys of the index that are deleted."""
+        self._gone_count = 0
+        self._created, self._deleted = KeyLog(0), KeyLog(0)
         self.revision = 1
         self.compact_revision = 0
         self.forgotten_until = 0
@@ -122,29 +134,12 @@ class KeyValueStore:
         """Rebuild the index from all flushed rows; ``tell`` hears now and then how many it has."""
         store = cls(view)
         store.compact_revision = compact_revision
-        index = store._index
-        last = 0
-        for number, (row_id, row) in enumerate(view.scan_rows(0, 1 << 63)):
-            if not number & 0xFFFF:
-                tell(number)
-            key = key_of(row)
-            history = index.get(key)
-            main = row_id >> _SHIFT
-            if history is None:
-                if row_id & 1:
-                    index[key] = [main, 0, row_id]
-                else:
-                    created, version = read_origin(row, len(key), main)
-                    index[key] = [created, version, row_id]  # unpacking would leave spare room
-            else:
-                history.append(row_id)
-            last = main
-        for key, history in index.items():
-            newest = history[-1]
-            if newest != history[2] and not newest & 1:
-                history[0], history[1] = read_origin(store.row(newest), len(key), newest >> _SHIFT)
-        store._gone_count = sum(history[-1] & 1 for history in index.values())
+        index, last = read_histories(view.scan_rows(0, ROW_END), store.row, tell)
+        store._index = index
+        gone = sorted(key for key, history in index.items() if history[-1] & 1)
+        store._gone, store._gone_count = KeyOrder(gone), len(gone)
         store.revision = max(revision, last, 1)
+        store._created, store._deleted = KeyLog(store.revision), KeyLog(store.revision)
         store._order = KeyOrder(sorted(index))
         return store
 
@@ -226,10 +221,13 @@ class KeyValueStore:
         if history is None:
             self._index[key] = history = [main, 1, row_id]
             self._order.add(key)
+            self._created.add(main, key)
             return history, 0
         previous = history[-1]
         if previous & 1:
             self._gone_count -= 1
+            self._gone.remove(key)
+            self._created.add(main, key)
             history[0], history[1] = main, 1
             previous = 0
         else:
@@ -245,6 +243,8 @@ class KeyValueStore:
         for row_id, row in rows:
             key, main = key_of(row), row_id >> _SHIFT
             previous = self._note_row(key, row_id, row)
+            if bool(previous) == row_id & 1:
+                (self._deleted if previous else self._created).add(main, key)
             self._overlay[row_id] = row
             self.leases.attach(key, 0 if row_id & 1 else lease_of(row))
             self.changes.append(Change(row_id, key, row, previous))
@@ -260,12 +260,14 @@ class KeyValueStore:
         if history is None:
             self._index[key] = [*origin, row_id]
             self._order.add(key)
-            self._gone_count += is_gone
-            return 0
-        previous = history[-1]
-        self._gone_count += is_gone - (previous & 1)
-        history[0], history[1] = origin
-        history.append(row_id)
+            previous = 0
+        else:
+            previous = history[-1]
+            history[0], history[1] = origin
+            history.append(row_id)
+        if is_gone != previous & 1:
+            (self._gone.add if is_gone else self._gone.remove)(key)
+            self._gone_count += is_gone - (previous & 1)
         return 0 if previous & 1 else previous
 
     def delete_range(self, key: bytes, range_end: bytes) -> list[Change]:
@@ -287,6 +289,7 @@ class KeyValueStore:
             row_ids += ids
             rows += encode_tombstones(some, main)
             self._recent.extend(zip(repeat(main), some))
+            self._deleted.add_all(main, some)
         self._note_deletions(keys, row_ids)
         self._overlay.update(zip(row_ids, rows, strict=True))
         if self._key_lease:
@@ -298,9 +301,9 @@ class KeyValueStore:
 
     def _note_deletions(self, keys: list[bytes], row_ids: list[int]) -> None:
         """Add the deletions of keys that exist to the index."""
-        index = self._index
         for key, row_id in zip(keys, row_ids, strict=True):
-            index[key].append(row_id)
+            self._index[key].append(row_id)
+        self._gone.add_all(keys)
         self._gone_count += len(keys)
 
     def _live(self, key: bytes) -> int:
@@ -313,18 +316,7 @@ class KeyValueStore:
         if not range_end:
             row_id = self._live(key)
             return ([key], [row_id]) if row_id else ([], [])
-        keys: list[bytes] = []
-        row_ids: list[int] = []
-        for name, row_id in self._scan(*bounds_of(key, range_end)):
-            if row_id and not row_id & 1:
-                keys.append(name)
-                row_ids.append(row_id)
-        return keys, row_ids
-
-    def _scan(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, int]]:
-        """(key, newest row) of a range, in order."""
-        index = self._index
-        return ((name, index[name][-1]) for name in self._order.scan(start, end))
+        return self.existing_from(key, range_end, 0, REVISION_END)[:2]
 
     # --- forgetting -------------------------------------------------------------------------
 
@@ -378,7 +370,6 @@ class KeyValueStore:
         if not self.has_garbage:
             return []
         until = self._forget_until = self._forget_until or self._may_forget_until
-        limit = until << _SHIFT | _MASK
         gone: list[int] = []
         empty: list[bytes] = []
         cursor: bytes | None = None
@@ -388,11 +379,7 @@ class KeyValueStore:
                 cursor = key
                 break
             history = self._index[key]
-            at = bisect_right(history, limit, 2)
-            # The newest row at or before the limit stays, unless it is an older deletion.
-            newest = history[at - 1] if at > 2 else 0
-            is_needed = not newest & 1 or newest >> _SHIFT == until
-            stop = at - 1 if at > 2 and is_needed else at
+            stop = first_needed(history, until)
             if stop > 2:
                 if stop - 2 > left:  # a key with a long history: the rest of it next time
                     stop = 2 + left
@@ -408,6 +395,7 @@ class KeyValueStore:
         for key in empty:
             del self._index[key]
             self._order.remove(key)
+            self._gone.remove(key)
         self._forget_from = cursor or b""
         if cursor is None:
             self.forgotten_until, self._forget_until = until, 0
@@ -421,22 +409,27 @@ class KeyValueStore:
         if row is None:
             row = self._view.get_row(row_id)
             if row is None:
-                raise LookupError(f"row {row_id:x} is in the index but not in the backend")
+                raise _missing(row_id)
         return row
 
-    def rows(self, row_ids: list[int]) -> list[bytes]:
-        """The KeyValue bytes of several rows that the index names, in this order."""
+    def rows(self, row_ids: Sequence[int], bytes_max: int = ROW_END) -> list[bytes]:
+        """The same for several rows; it stops behind the row that exceeds ``bytes_max``."""
         overlay = self._overlay
-        flushed = [row_id for row_id in row_ids if row_id not in overlay]
-        if not flushed:
-            return [overlay[row_id] for row_id in row_ids]
-        found = self._view.get_rows(flushed)
-        if len(found) != len(flushed):
-            return [self.row(row_id) for row_id in row_ids]  # says which one is missing
-        if len(flushed) == len(row_ids):
-            return found
-        here = dict(zip(flushed, found, strict=True))
-        return [here[i] if i in here else overlay[i] for i in row_ids]
+        flushed = self._view.get_rows(filterfalse(overlay.__contains__, row_ids))
+        rows: list[bytes] = []
+        for row_id in row_ids:
+            row = overlay[row_id] if row_id in overlay else next(flushed)
+            if row is None:
+                raise _missing(row_id)
+            rows.append(row)
+            bytes_max -= len(row)
+            if bytes_max < 0:
+                break
+        return rows
+
+    def rows_from_index(self, keys: list[bytes], row_ids: list[int]) -> list[bytes]:
+        """Rows without their values; empty ones where the index does not know enough."""
+        return encode_key_rows(keys, row_ids, self._index, self._key_lease)
 
     def latest(self, key: bytes) -> bytes | None:
         """The newest row of one key, None when it does not exist."""
@@ -467,20 +460,11 @@ class KeyValueStore:
 
     def row_ids(self, key: bytes, range_end: bytes, revision: int) -> list[int]:
         """Row ids of the keys that exist in the range at a revision (0: now), in key order."""
-        index = self._index
-        if not range_end:
-            history = index.get(key)
-            row_id = visible_at(history, revision) if history is not None else 0
-            return [row_id] if row_id else []
-        out: list[int] = []
-        if revision <= 0:
-            names = self._order.scan(*bounds_of(key, range_end))
-            return [row_id for name in names if not (row_id := index[name][-1]) & 1]
-        for name in self._order.scan(*bounds_of(key, range_end)):
-            row_id = visible_at(index[name], revision)
-            if row_id:
-                out.append(row_id)
-        return out
+        if range_end:
+            return self.existing_from(key, range_end, revision, REVISION_END)[1]
+        history = self._index.get(key)
+        row_id = visible_at(history, revision) if history is not None else 0
+        return [row_id] if row_id else []
 
     def origins(self, key: bytes, range_end: bytes) -> list[Origin]:
         """The keys that exist now in a range, in key order."""
@@ -490,7 +474,7 @@ class KeyValueStore:
 
     def keys_at_most(self, key: bytes, range_end: bytes) -> int:
         """More keys than these are not in a range; costs some binary searches."""
-        return self._order.count_at_most(*bounds_of(key, range_end)) if range_end else 1
+        return self._order.count(*bounds_of(key, range_end)) if range_end else 1
 
     def is_unchanged_since(self, revision: int, key: bytes, range_end: bytes) -> bool:
         """Whether surely nothing in a range changed after a revision; only for recent ones."""
@@ -515,18 +499,48 @@ class KeyValueStore:
         self, first: bytes, range_end: bytes, revision: int, keys_max: int
     ) -> Iterator[tuple[bytes, int]]:
         """(key, row id at a revision or 0) of up to so many keys, from a key on."""
-        index = self._index
-        for key in islice(self._order.scan(*bounds_of(first, range_end)), keys_max):
-            yield key, visible_at(index[key], revision)
+        for key in self._order.take(*bounds_of(first, range_end), keys_max):
+            yield key, visible_at(self._index[key], revision)
+
+    def existing_from(
+        self, first: bytes, range_end: bytes, revision: int, keys_max: int
+    ) -> tuple[list[bytes], list[int], bytes | None]:
+        """Of so many keys from a key on: those that exist, their row ids, where the rest begins."""
+        keys = self._order.take(*bounds_of(first, range_end), keys_max + 1)
+        rest = keys.pop() if len(keys) > keys_max else None
+        row_ids = all_visible_at(map(self._index.__getitem__, keys), revision)
+        if all(row_ids):
+            return keys, row_ids, rest
+        return list(compress(keys, row_ids)), list(filter(None, row_ids)), rest
 
     def count_from(
         self, first: bytes, range_end: bytes, revision: int, steps_max: int
     ) -> tuple[int, bytes | None]:
-        """(keys that exist at a revision in the beginning of a range, where the rest begins if any)."""
-        index = self._index
-        keys = list(islice(self._order.scan(*bounds_of(first, range_end)), steps_max))
-        count = sum(1 for key in keys if visible_at(index[key], revision))
-        return count, keys[-1] + b"\0" if len(keys) == steps_max else None
+        """(keys that exist at a revision in the beginning of a range, where the rest begins if any).
+
+        Usually that is all of it, in O(log n) plus the creations and deletions since. A revision
+        that is older than the ``KeyLog`` takes a scan, of so many keys at a time.
+        """
+        start, end = bounds_of(first, range_end)
+        created, deleted = self._created, self._deleted
+        if revision > 0 and not (created.covers(revision) and deleted.covers(revision)):
+            return self._count_by_scan(start, end, revision, steps_max)
+        count, rest = self._count_present(start, end, steps_max)
+        if revision > 0:
+            count -= created.count_after(revision, start, rest or end)
+            count += deleted.count_after(revision, start, rest or end)
+        return count, rest
+
+    def _count_present(
+        self, start: bytes, end: bytes | None, _steps_max: int, /
+    ) -> tuple[int, bytes | None]:
+        return self._order.count(start, end) - self._gone.count(start, end), None
+
+    def _count_by_scan(
+        self, start: bytes, end: bytes | None, revision: int, steps_max: int
+    ) -> tuple[int, bytes | None]:
+        keys, _, rest = self.existing_from(start, end or b"\0", revision, steps_max)
+        return len(keys), rest
 
     def versions_from(
         self, key: bytes, below: int, end: bytes | None
@@ -611,6 +625,7 @@ class KeyValueStore:
         self._held = other._held
         self._overlay = other._overlay
         self._recent = other._recent
+        self._created, self._deleted = other._created, other._deleted
         self.changes = other.changes
         self.refusal = other.refusal
         self.use_leases(other.leases)
@@ -627,7 +642,7 @@ class KeyValueStore:
         """
         for _ in range(min(keys_max, len(self._index))):
             self._index.popitem()
-        return not self._index and self._order.dissolve(keys_max)
+        return not self._index and self._order.dissolve(keys_max) and self._gone.dissolve(keys_max)
 
     def use_view(self, view: ReadView) -> None:
         """Read the same flushed rows from elsewhere."""
@@ -659,14 +674,13 @@ class KeyValueStore:
         return len(self._index) - self._gone_count
 
 
+def _missing(row_id: int) -> LookupError:
+    return LookupError(f"row {row_id:x} is in the index but not in the backend")
+
+
 def main_revision(row_id: int) -> int:
     """The main revision of a row id."""
     return row_id >> _SHIFT
-
-
-def sub_revision(row_id: int) -> int:
-    """The sub revision of a row id."""
-    return (row_id & _MASK) >> 1
 
 
 def bounds_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:

@@ -9,17 +9,19 @@ from __future__ import annotations
 import heapq
 from abc import ABC, abstractmethod
 from array import array
+from collections import deque
 from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Any
 
-from etcdwire.hot import encode_field
 from etcdwire.messages import KeyValue, RangeRequest, SortOrder, SortTarget
-from etcdwire.protobuf import decode, encode_varint
+from etcdwire.protobuf import decode
+from raftkv.store import limits
 from raftkv.store.mvcc import KeyValueStore
-from raftkv.store.ranges import is_filtered, order_of, passes, without_value
+from raftkv.store.pages import find_keys, join_rows, read_rows, size_of_rows, without_value
+from raftkv.store.ranges import encode_tail, is_filtered, order_of, passes
 
 
 def walk(store: KeyValueStore, request: RangeRequest) -> RangeWalk:
@@ -37,7 +39,7 @@ class RangeWalk(ABC):
     """One range at one revision."""
 
     __slots__ = ("_cursor", "_end", "_is_closed", "_matched", "_request", "_row_ids", "_store",
-                 "count", "revision", "size_bytes")  # fmt: skip
+                 "_taken", "count", "revision", "size_bytes")  # fmt: skip
 
     def __init__(self, store: KeyValueStore, request: RangeRequest) -> None:
         """Begin; see ``walk``."""
@@ -50,6 +52,8 @@ class RangeWalk(ABC):
         """A range of its own also for a single key: the cursor moves on behind that one."""
         self._row_ids = array("q")
         """Of the rows in the answer, in order. A million of them are one object: forgotten at once."""
+        self._taken = 0
+        """Rows in the answer."""
         self._matched = 0
         """Keys that would be in the answer, were there no limit."""
         self._is_closed = False
@@ -78,85 +82,71 @@ class RangeWalk(ABC):
     def measure(self, keys_max: int, bytes_max: int) -> bool:
         """Look at some more keys; whether that were all."""
 
-    def _visit(self, keys_max: int, bytes_max: int) -> bool:
-        """Take some more keys; whether that were all."""
-        store = self._store.current
-        assert self._cursor is not None
-        size = seen = 0
-        last = b""
-        rows = store.visible_from(self._cursor, self._end, self.revision, keys_max)
-        for seen, (last, row_id) in enumerate(rows, 1):  # noqa: B007 - needed below
-            if row_id:
-                self.count += 1
-                size += self._take(row_id)
-                if size >= bytes_max:
-                    break
-        else:
-            if seen < keys_max:
-                self._cursor = None
-                return True
-        self._cursor = last + b"\0"
-        return False
-
-    @abstractmethod
-    def _take(self, row_id: int) -> int:
-        """One key that exists; the bytes that were read for it."""
-
-    def _field(self, row_id: int) -> bytes:
-        row = self._store.current.row(row_id)
-        return encode_field(b"\x12", without_value(row) if self._request.keys_only else row)
-
     @property
     def tail(self) -> bytes:
         """What follows the rows: whether there are more, and how many in all."""
-        more = b"\x18\x01" if len(self._row_ids) < self._matched else b""
-        return more + (b"\x20" + encode_varint(self.count) if self.count else b"")
+        return encode_tail(self.count, more=self._taken < self._matched)
 
     def pieces(self, keys_max: int, bytes_max: int) -> Iterator[bytes]:
         """The rows as fields of the answer, in pieces of so many rows or about so many bytes."""
-        parts: list[bytes] = []
-        size = 0
-        for row_id in self._row_ids:
-            field = self._field(row_id)
-            parts.append(field)
-            size += len(field)
-            if size >= bytes_max or len(parts) >= keys_max:
-                yield b"".join(parts)
-                parts.clear()
-                size = 0
-        if parts:
-            yield b"".join(parts)
+        at = 0
+        while at < len(self._row_ids):
+            rows = self.store.rows(self._row_ids[at : at + keys_max], bytes_max)
+            at += len(rows)
+            yield join_rows(list(map(without_value, rows)) if self._request.keys_only else rows)
 
 
 class _PlainWalk(RangeWalk):
     """All keys, in their order."""
 
-    __slots__ = ()
+    __slots__ = ("_kept",)
     _COUNTED = 4
     """Keys that are counted in the time in which one is taken."""
 
+    def __init__(self, store: KeyValueStore, request: RangeRequest) -> None:
+        super().__init__(store, request)
+        self._kept: deque[bytes] = deque()
+        """The first pieces of an answer without values; ``_row_ids`` has the rows behind them."""
+
     def measure(self, keys_max: int, bytes_max: int) -> bool:
         request = self._request
-        if not request.count_only and not 0 < request.limit <= len(self._row_ids):
-            return self._visit(keys_max, bytes_max)
+        if request.count_only or 0 < request.limit <= self._taken:
+            self._count_rest(keys_max * self._COUNTED)
+        else:
+            self._take(keys_max, bytes_max)
+        return self._cursor is None
+
+    def _count_rest(self, steps_max: int) -> None:
         assert self._cursor is not None
-        steps_max = keys_max * self._COUNTED
         count, self._cursor = self.store.count_from(
             self._cursor, self._end, self.revision, steps_max
         )
         self.count += count
-        if not request.count_only:
+        if not self._request.count_only:
             self._matched += count
-        return self._cursor is None
 
-    def _take(self, row_id: int) -> int:
-        self._matched += 1
-        if 0 < self._request.limit <= len(self._row_ids):
-            return 0
-        self._row_ids.append(row_id)
-        size = len(self._field(row_id))
-        self.size_bytes += size
-        return size
+    def _take(self, keys_max: int, bytes_max: int) -> None:
+        assert self._cursor is not None
+        request, store = self._request, self.store
+        wanted = request.limit - self._taken if request.limit > 0 else keys_max
+        keys, row_ids, rest = find_keys(
+            store, self._cursor, self._end, self.revision, wanted, keys_max
+        )
+        rows = read_rows(store, keys, row_ids, bytes_max, keys_only=request.keys_only)
+        self._cursor = keys[len(rows)] if len(rows) < len(keys) else rest
+        self.count = self._matched = self._taken = self._taken + len(rows)
+        if request.keys_only and self.size_bytes < limits.KEPT_BYTES:
+            for at in range(0, len(rows), limits.KEPT_PIECE_KEYS):
+                self._kept.append(join_rows(rows[at : at + limits.KEPT_PIECE_KEYS]))
+                self.size_bytes += len(self._kept[-1])
+        else:
+            self._row_ids.extend(row_ids[: len(rows)])
+            self.size_bytes += size_of_rows(rows)
+
+    def pieces(self, keys_max: int, bytes_max: int) -> Iterator[bytes]:
+        while self._kept:
+            yield self._kept.popleft()
+        yield from super().pieces(keys_max, bytes_max)
 
 
 class _SortedWalk(RangeWalk):
@@ -183,9 +173,11 @@ class _SortedWalk(RangeWalk):
         read = seen = 0
         for seen, (_, row_id) in enumerate(islice(self._merged, keys_max), 1):  # noqa: B007
             row_ids.append(row_id)
-            size = len(self._field(row_id))
+            self._taken += 1
+            row = self.store.row(row_id)
+            size = size_of_rows([without_value(row) if self._request.keys_only else row])
             self.size_bytes += size
-            read += size
+            read += len(row)
             if len(row_ids) == limit:
                 return True
             if read >= bytes_max:
@@ -214,6 +206,26 @@ class _SortedWalk(RangeWalk):
             self._merged = chain.from_iterable(runs)
         else:
             self._merged = heapq.merge(*runs, key=itemgetter(0), reverse=is_reversed)
+
+    def _visit(self, keys_max: int, bytes_max: int) -> bool:
+        """Take some more keys; whether that were all."""
+        store = self._store.current
+        assert self._cursor is not None
+        size = seen = 0
+        last = b""
+        rows = store.visible_from(self._cursor, self._end, self.revision, keys_max)
+        for seen, (last, row_id) in enumerate(rows, 1):  # noqa: B007 - needed below
+            if row_id:
+                self.count += 1
+                size += self._take(row_id)
+                if size >= bytes_max:
+                    break
+        else:
+            if seen < keys_max:
+                self._cursor = None
+                return True
+        self._cursor = last + b"\0"
+        return False
 
     def _take(self, row_id: int) -> int:
         row = self._store.current.row(row_id)

@@ -1,7 +1,7 @@
 """Answering a RangeRequest: selection, filters, order, limit, and the response's bytes.
 
 Rows are stored as encoded KeyValues, so the answer is a join of stored bytes; only sorting by value
-and ``keys_only`` decode them. Revisions and versions of present keys stand in the index.
+decodes them. Revisions and versions of present keys stand in the index.
 """
 
 from __future__ import annotations
@@ -10,15 +10,15 @@ from collections.abc import Callable
 from typing import Final
 
 from etcdwire.changes.rows import origin_of
-from etcdwire.hot import encode_field, encode_key_value
+from etcdwire.hot import encode_field
 from etcdwire.messages import KeyValue, RangeRequest, SortOrder, SortTarget
 from etcdwire.protobuf import decode, encode_varint
 from raftkv.store import limits
-from raftkv.store.mvcc import KeyValueStore, Origin, main_revision
+from raftkv.store.mvcc import ROW_END, KeyValueStore, Origin, main_revision
+from raftkv.store.pages import find_keys, join_rows, read_rows, without_value
 
-HEADS_MAX: Final = 4096
+_NO_LIMIT: Final = 1 << 40
 _ASCEND: Final = int(SortOrder.ASCEND)
-_HEADS: Final[dict[int, bytes]] = {}
 _SORT_KEYS: Final[dict[int, Callable[[Origin], int]]] = {
     SortTarget.VERSION: lambda one: one[2],
     SortTarget.CREATE: lambda one: one[1],
@@ -27,7 +27,7 @@ _SORT_KEYS: Final[dict[int, Callable[[Origin], int]]] = {
 
 
 class LargeAnswerError(Exception):
-    """The rows are more than should be put together at once."""
+    """The answer is more work than should be done at once."""
 
 
 def answer_range(
@@ -37,57 +37,59 @@ def answer_range(
 
     Raises:
         RequestError: compacted or future revision.
-        LargeAnswerError: its rows have more than ``bytes_max`` bytes.
+        LargeAnswerError: its rows exceed ``bytes_max``, or with that, it takes a long scan.
     """
     store.check_revision(request.revision)
-    if not request.range_end and not is_filtered(request):
+    if not request.range_end and (request.count_only or not is_filtered(request)):
         return _answer_one(store, request)
-    if is_filtered(request) and not request.count_only:
-        found = _origins(store, request, bytes_max)
-        count = len(found)
-        row_ids = _choose(store, request, found, bytes_max)
-    else:
-        row_ids = store.row_ids(request.key, request.range_end, request.revision)
-        count = len(row_ids)
-        if request.count_only:
-            return _count_field(count)
+    if request.count_only:
+        return encode_tail(_count(store, request.key, request, bytes_max))
+    if not is_filtered(request):
+        return _answer_page(store, request, bytes_max)
+    found = _origins(store, request, bytes_max)
+    row_ids = _choose(store, request, found, bytes_max)
     more = 0 < request.limit < len(row_ids)
-    if more:
-        row_ids = row_ids[: request.limit]
-    rows = _read_rows(store, row_ids, bytes_max)
+    rows = _read_rows(store, row_ids[: request.limit] if more else row_ids, bytes_max)
     if request.keys_only:
         rows = [without_value(row) for row in rows]
-    parts: list[bytes] = []
-    for row in rows:
-        parts += (_HEADS.get(len(row)) or _head(len(row)), row)
-    if more:
-        parts.append(b"\x18\x01")
-    parts.append(_count_field(count))
-    return b"".join(parts)
+    return join_rows(rows, encode_tail(len(found), more=more))
+
+
+def _answer_page(store: KeyValueStore, request: RangeRequest, bytes_max: int | None) -> bytes:
+    """Keys in their order, up to the limit; the rest of the range is only counted."""
+    wanted = min(request.limit, _NO_LIMIT) if request.limit > 0 else _NO_LIMIT
+    keys_max = _NO_LIMIT if bytes_max is None else limits.PAGE_KEYS
+    keys, row_ids, rest = find_keys(
+        store, request.key, request.range_end, request.revision, wanted, keys_max
+    )
+    if rest is not None and len(keys) < wanted:
+        raise LargeAnswerError
+    others = 0 if rest is None else _count(store, rest, request, bytes_max)
+    rows = read_rows(store, keys, row_ids, bytes_max or ROW_END, keys_only=request.keys_only)
+    if len(rows) < len(keys):
+        raise LargeAnswerError
+    return join_rows(rows, encode_tail(len(keys) + others, more=others > 0))
+
+
+def _count(
+    store: KeyValueStore, first: bytes, request: RangeRequest, bytes_max: int | None
+) -> int:
+    """The keys of a range from one of them on."""
+    total = 0
+    rest: bytes | None = first
+    while rest is not None:
+        count, rest = store.count_from(rest, request.range_end, request.revision, limits.PAGE_KEYS)
+        if rest is not None and bytes_max is not None:
+            raise LargeAnswerError
+        total += count
+    return total
 
 
 def _read_rows(store: KeyValueStore, row_ids: list[int], bytes_max: int | None) -> list[bytes]:
-    if bytes_max is None:
-        return store.rows(row_ids)
-    rows: list[bytes] = []
-    size = 0
-    step = limits.ROWS_FIRST
-    while len(rows) < len(row_ids):
-        found = store.rows(row_ids[len(rows) : len(rows) + step])
-        rows += found
-        size += sum(map(len, found))
-        if size > bytes_max:
-            raise LargeAnswerError
-        step = max(limits.ROWS_FIRST, (bytes_max - size) * len(rows) // (size + 1))
+    rows = store.rows(row_ids, bytes_max or ROW_END)
+    if len(rows) < len(row_ids):
+        raise LargeAnswerError
     return rows
-
-
-def _head(size_bytes: int) -> bytes:
-    """What stands before a row of this size; small sizes come again and again."""
-    head = b"\x12" + encode_varint(size_bytes)
-    if size_bytes < HEADS_MAX:
-        _HEADS[size_bytes] = head
-    return head
 
 
 def _answer_one(store: KeyValueStore, request: RangeRequest) -> bytes:
@@ -102,8 +104,9 @@ def _answer_one(store: KeyValueStore, request: RangeRequest) -> bytes:
     return encode_field(b"\x12", row) + b"\x20\x01"
 
 
-def _count_field(count: int) -> bytes:
-    return b"\x20" + encode_varint(count) if count else b""
+def encode_tail(count: int, *, more: bool = False) -> bytes:
+    """What follows the rows: whether the limit left some out, and how many keys the range has."""
+    return (b"\x18\x01" if more else b"") + (b"\x20" + encode_varint(count) if count else b"")
 
 
 def is_filtered(request: RangeRequest) -> bool:
@@ -168,9 +171,3 @@ def _origins(store: KeyValueStore, request: RangeRequest, bytes_max: int | None)
     row_ids = store.row_ids(request.key, request.range_end, request.revision)
     rows = _read_rows(store, row_ids, bytes_max)
     return [(i, *origin_of(row)) for i, row in zip(row_ids, rows, strict=True)]
-
-
-def without_value(row: bytes) -> bytes:
-    """A row as ``keys_only`` shows it."""
-    kv = decode(KeyValue, row)
-    return encode_key_value(kv.key, kv.create_revision, kv.mod_revision, kv.version, b"", kv.lease)

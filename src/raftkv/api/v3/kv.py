@@ -55,6 +55,8 @@ PUT_COMMAND = bytes((CommandKind.PUT,))
 _DELETE_RANGE = bytes((CommandKind.DELETE_RANGE,))
 _TXN = bytes((CommandKind.TXN,))
 _GROWS = Write.GROWS
+_EXPECTED_BYTES_MAX = 64 << 10
+"""A longer transaction is decoded again when it is applied: thousands may be kept."""
 SERIALIZABLE = b"\x38\x01"
 """Field 7 of a ``RangeRequest``. Behind the message, where the last value of a field counts."""
 
@@ -233,7 +235,8 @@ def _propose_usual_txn(host: Host, call: Call, data: bytes, usual: UsualTxn) -> 
     _check_size(host, data)
     check_write(host, _GROWS if usual[3] else Write.OTHER)
     command = _TXN + data
-    host.machine.expect(command, usual)
+    if len(data) <= _EXPECTED_BYTES_MAX:
+        host.machine.expect(command, usual)
     propose(host, call, command)
 
 
@@ -315,10 +318,12 @@ def _answer_now(host: Host, client: int, request: RangeRequest, call: Call) -> N
 def _answer_many(host: Host, client: int, request: RangeRequest, call: Call) -> bytes | None:
     """The answer to a range, None when it is given in steps."""
     kv = host.machine.kv
-    if large_ranges.is_large(host, request):
+    is_plain = not is_filtered(request)
+    is_page = request.count_only or (is_plain and 0 < request.limit <= limits.LARGE_KEYS)
+    if not is_page and large_ranges.is_large(host, request):
         large_ranges.answer(host, client, call, request)
         return None
-    is_cached = not is_filtered(request)
+    is_cached = is_plain and not is_page
     body = host.range_cache.find(kv, request) if is_cached else None
     if body is None:
         try:

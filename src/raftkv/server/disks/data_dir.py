@@ -14,7 +14,7 @@ import filecmp
 import os
 import shutil
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -72,9 +72,9 @@ class StoreView:
     def get_row(self, row_id: int) -> bytes | None:
         return self.view.get(Table.ROWS, row_id.to_bytes(8, "big"))
 
-    def get_rows(self, row_ids: list[int]) -> list[bytes]:
+    def get_rows(self, row_ids: Iterable[int]) -> Iterator[bytes | None]:
         """Several rows."""
-        return self.view.get_many(Table.ROWS, [row_id.to_bytes(8, "big") for row_id in row_ids])
+        return self.view.get_many(Table.ROWS, map(schema.NUMBER.pack, row_ids))
 
     def scan_rows(self, first: int, end: int) -> Iterator[tuple[int, bytes]]:
         """Rows in order."""

@@ -117,13 +117,13 @@ def test_a_small_range_of_a_large_store_is_answered_at_once() -> None:
     assert turns == 1
 
 
-def test_counting_everything_takes_turns_too() -> None:
+def test_a_page_of_a_large_range_takes_one_turn() -> None:
     member = filled()
     answer, turns = ask(member, m.RangeRequest(b"\0", b"\0", limit=1))
     assert answer.body is not None
     found = decode(m.RangeResponse, answer.body)
     assert (found.count, len(found.kvs), found.more) == (KEYS, 1, True)
-    assert turns > 5
+    assert turns == 2, "the request's, and the answer's"
 
 
 class SlowStream(Stream):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 
 import pytest
@@ -113,6 +114,8 @@ class Pair:
             self.large = LargeStore.continuing(self.usual, rows)
             self.large._overlay = dict(self.large._overlay)
             self.large._recent = self.large._recent.copy()
+            self.large._created = copy.deepcopy(self.large._created)
+            self.large._deleted = copy.deepcopy(self.large._deleted)
             self.large.changes = self.large.changes.copy()
 
     def compare(self) -> None:
@@ -171,6 +174,9 @@ def test_answers_are_those_of_an_index_in_memory(
     monkeypatch.setattr(limits, "RELEASED_ROWS", chance.choice((1, 2, 5000)))
     monkeypatch.setattr(limits, "BLOCK_KEYS", chance.choice((1, 2, 512)))
     monkeypatch.setattr(limits, "CHANGES_PER_REVISION", chance.choice((2, 3, 1 << 20)))
+    monkeypatch.setattr(limits, "BLOCKS_COUNTED", chance.choice((1, 8)))
+    monkeypatch.setattr(limits, "LOGGED_KEYS", chance.choice((1, 5, 1000)))
+    monkeypatch.setattr(limits, "COUNT_BLOCK_ROWS", chance.choice((1, 2, 9)))
     pair = Pair(chance)
     steps = [pair.put] * 5 + [pair.delete, pair.flush, pair.compact, pair.repeat, pair.reopen]
     steps += [pair.commit_early, pair.release]

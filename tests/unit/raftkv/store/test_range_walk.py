@@ -163,9 +163,9 @@ def test_too_many_bytes_are_noticed_before_they_are_put_together() -> None:
     ("first", "end"),
     [(b"", None), (b"k0100", b"k2000"), (b"k5", None), (b"k1", b"k1"), (b"x", b"a")],
 )
-def test_keys_of_a_range_are_counted_or_more(first: bytes, end: bytes | None) -> None:
+def test_keys_of_a_range_are_counted(first: bytes, end: bytes | None) -> None:
     store = KeyValueStore(NoRows())
     write(store, random.Random(6), 4000)
     order = store._order
     names = [k for k in order.scan(b"", None) if first <= k and (end is None or k < end)]
-    assert order.count_at_most(first, end) == len(names)
+    assert order.count(first, end) == len(names)
