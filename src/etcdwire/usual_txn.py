@@ -1,6 +1,6 @@
 """Transactions as nearly all clients send them, as plain tuples: a third of the time of messages.
 
-Kubernetes, locks and elections compare numbers of some keys, write one key, and read some others.
+Kubernetes, locks and elections compare numbers of some keys, write some, and read some others.
 What has any other shape is decoded as a ``TxnRequest``.
 """
 
@@ -30,8 +30,8 @@ _NUMBER_TAGS: Final = (0x20, 0x28, 0x30)
 def read_usual_txn(data: bytes, ops_max: int = sys.maxsize) -> UsualTxn | None:
     """Read a TxnRequest of the usual shape; None for all others, and for what is damaged.
 
-    It writes, and at most one key in each branch, so none is written twice. One with more guards, or
-    more operations in a branch, than ``ops_max`` is read no further.
+    It writes, and no key twice in a branch. One with more guards, or more operations in a branch,
+    than ``ops_max`` is read no further.
     """
     guards: list[Guard] = []
     branches: tuple[list[Operation], list[Operation]] = ([], [])
@@ -67,9 +67,14 @@ def read_usual_txn(data: bytes, ops_max: int = sys.maxsize) -> UsualTxn | None:
             at = stop
     except (IndexError, DecodeError):
         return None
-    if not any(written) or max(written) > 1:
+    if not any(written) or (max(written) > 1 and any(map(_writes_twice, branches))):
         return None
     return guards, *branches, has_put
+
+
+def _writes_twice(operations: list[Operation]) -> bool:
+    keys = [key for tag, key, _, _ in operations if tag != RANGE]
+    return len(set(keys)) < len(keys)
 
 
 def _find_field(data: bytes, at: int) -> tuple[int, int]:

@@ -356,15 +356,15 @@ def _txn(request: AuditedRequest) -> Described:
 
 
 def _find_guarded_put(request: AuditedRequest) -> bytes:
-    """The key, in ASCII, that a usual transaction has put because its guards held; else empty.
+    """The ASCII key of a usual transaction whose guards held and whose only write is a put; else empty.
 
     Kubernetes writes like that. Decoding request and answer would cost as much as the write.
     """
     answer = request.answer
     if request.usual is not None and answer and answer.startswith(_SUCCEEDED, 2 + answer[1]):
-        for tag, key, _, _ in request.usual[1]:
-            if tag == usual_txn.PUT and key.isascii():
-                return key
+        writes = [(tag, key) for tag, key, _, _ in request.usual[1] if tag != usual_txn.RANGE]
+        if len(writes) == 1 and writes[0][0] == usual_txn.PUT and writes[0][1].isascii():
+            return writes[0][1]
     return b""
 
 

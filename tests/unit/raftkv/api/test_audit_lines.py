@@ -135,7 +135,8 @@ def test_usual_transactions_have_the_same_lines_as_others(host: OneMember, key: 
     refused = m.RequestOp(request_put=m.PutRequest(key, b"v", lease=7))
     delete = m.RequestOp(request_delete_range=m.DeleteRangeRequest(key))
     read = m.RequestOp(request_range=m.RangeRequest(b"other"))
-    branches = ([], [put], [read, put], [refused], [delete], [read])
+    other = m.RequestOp(request_put=m.PutRequest(b"app/other", b"v"))
+    branches = ([], [put], [read, put], [refused], [delete], [read], [put, other])
     for then, otherwise, version in itertools.product(branches, branches, (0, 1)):
         guard = m.Compare(m.CompareResult.EQUAL, m.CompareTarget.VERSION, b"no", version=version)
         asked = encode(m.TxnRequest([guard], then, otherwise))
@@ -143,7 +144,7 @@ def test_usual_transactions_have_the_same_lines_as_others(host: OneMember, key: 
         host.run_later()
     filters = AuditFilter(), AuditFilter(prefixes=(b"app/",))
     quick = [host.audit.lines(wanted) for wanted in filters]
-    assert len(quick[0]) == 64
+    assert len(quick[0]) == 90
     for request in host.audit.requests:
         assert request.usual is not None
         request.usual = None

@@ -10,6 +10,7 @@ from etcdwire import messages as m
 from etcdwire.errors import RequestError
 from etcdwire.protobuf import encode
 from etcdwire.usual_txn import read_usual_txn
+from kvclient import delete, put
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.txn import apply_txn, check_txn
@@ -85,6 +86,7 @@ def test_same_answers_and_rows_as_any_transaction(seed: int) -> None:
         m.TxnRequest([], [m.RequestOp(request_range=m.RangeRequest(b"a", b"b"))]),
         m.TxnRequest([], [m.RequestOp(request_txn=m.TxnRequest())]),
         m.TxnRequest([], [m.RequestOp(request_put=m.PutRequest(b"a"))] * 2),
+        m.TxnRequest([], [put("a", ""), put("b", ""), delete("a")]),
     ],
 )
 def test_all_others_are_left_to_the_general_code(txn: m.TxnRequest) -> None:
