@@ -54,6 +54,8 @@ _UNCONFIRMED: Final = ApiError(
     "raftkv: this member has not caught up, and its cluster may have made a new copy: watch at another one",
 )
 """Not ``NO_LEADER``, for which etcd's client gives up all watches of a stream."""
+_CREATED: Final = encode(m.WatchResponse(created=True))
+_CANCELED: Final = encode(m.WatchResponse(canceled=True))
 _ONE: Final = [0]
 """The only watch of a stream."""
 _Place = tuple[Interest, int]
@@ -227,7 +229,7 @@ class WatchStream(StreamHandler):
         self._watchers[watch_id] = watcher
         if not request.watch_id:  # as in etcd, one that is refused takes no number
             self._next_id = watch_id + 1
-        self._send(m.WatchResponse(self._header(), watch_id, created=True))
+        self._confirm(watch_id, _CREATED)
         if watcher.next_revision <= revision:
             self.catch_up_later(watcher)
         else:
@@ -326,7 +328,7 @@ class WatchStream(StreamHandler):
         if watcher is None:
             return
         self._drop(watcher)
-        self._send(m.WatchResponse(self._header(), watch_id, canceled=True))
+        self._confirm(watch_id, _CANCELED)
 
     def _progress(self) -> None:
         """Answer how far all watches of this stream are; as in etcd not while one is behind."""
@@ -340,6 +342,12 @@ class WatchStream(StreamHandler):
         return m.ResponseHeader(
             host.cluster_id, host.member_id, host.machine.kv.revision, host.term
         )
+
+    def _confirm(self, watch_id: int, flag: bytes) -> None:
+        """Say that a watch was created or canceled; encoding by the tables takes as long as that."""
+        host = self._host
+        header = host.headers.encode(host.machine.kv.revision, host.term)
+        self._stream.send(header + (b"\x10" + encode_varint(watch_id) if watch_id else b"") + flag)
 
     def _send(self, response: m.WatchResponse) -> None:
         self._stream.send(encode(response))

@@ -11,14 +11,15 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from etcdwire.changes.rows import is_of_no_key, key_of
+from etcdwire.changes.rows import REVISION_SHIFT, key_of
 from etcdwire.errors import COMPACTED, FUTURE_REVISION
 from etcdwire.hot import encode_field
 from raftkv.store import limits
-from raftkv.store.mvcc import KeyValueStore, main_revision, sub_revision
+from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.checksum import crc32c
 
 _REVISION: Final = struct.Struct(">QBQ")
+_PLACE_MASK: Final = (1 << REVISION_SHIFT) - 1
 
 
 class KeyValueHash:
@@ -63,28 +64,23 @@ class KeyValueHash:
             self._next = 0
             self._crc = crc32c(b"key")
         parts: list[bytes] = []
-        size = 0
-        for count, (row_id, row) in enumerate(store.rows_from(self._next)):
-            main = main_revision(row_id)
+        rows_left, bytes_left = limits.HASH_SLICE_ROWS, limits.HASH_SLICE_BYTES
+        is_done = True
+        for row_id, row in store.rows_from(self._next):
+            main = row_id >> REVISION_SHIFT
             if main > self.revision:
                 break
-            if count >= limits.HASH_SLICE_ROWS or size >= limits.HASH_SLICE_BYTES:
-                self._take(parts)
-                return False
-            self._next = row_id + 1
-            size += len(row)
+            if rows_left <= 0 or bytes_left <= 0:
+                self._next, is_done = row_id, False
+                break
+            rows_left -= 1
+            bytes_left -= len(row)
             if main <= self.compact_revision and not store.is_visible(row_id, row, self.revision):
                 continue
-            head = _REVISION.pack(main, 0x5F, sub_revision(row_id))
+            parts.append(_REVISION.pack(main, 0x5F, (row_id & _PLACE_MASK) >> 1))
             if row_id & 1:
-                head += b"t"
-                row = encode_field(b"\x0a", key_of(row))
-            elif is_of_no_key(row):
-                row = b""
-            parts.append(head)
-            parts.append(row)
-        self._take(parts)
-        return True
-
-    def _take(self, parts: list[bytes]) -> None:
+                parts.append(b"t" + encode_field(b"\x0a", key_of(row)))
+            elif row[1]:  # it has a key
+                parts.append(row)
         self._crc = crc32c(b"".join(parts), self._crc)
+        return is_done
