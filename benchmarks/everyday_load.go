@@ -1,0 +1,210 @@
+// One everyday workload through etcd's own Go client; everyday.py builds and runs it.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	v3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+const prefix = "/registry/pods/"
+
+var (
+	endpoint = flag.String("endpoint", "", "the leader's URL")
+	keys     = flag.Int("keys", 100000, "keys under the prefix")
+	size     = flag.Int("value-bytes", 1024, "bytes of each value")
+	seconds  = flag.Float64("seconds", 2, "start no operation after so long")
+	ctx      = context.Background()
+	end      = v3.GetPrefixRangeEnd(prefix)
+	value    string
+)
+
+// An operation gets a client, and a number that no other operation has.
+type operation func(c *v3.Client, n int)
+
+type workload struct {
+	workers int
+	run     operation
+	beside  operation // repeated by one more client, and not measured
+}
+
+var workloads = map[string]workload{
+	"pages":            {1, listInPages, churn},
+	"count":            {1, count, churn},
+	"keys":             {1, listKeys, churn},
+	"puts-beside-list": {8, put, listAll},
+	"txn100":           {4, put100, nil},
+	"watch":            {8, watchAndCancel, nil},
+	"hashkv":           {1, hash, nil},
+	"snapshot":         {1, snapshot, nil},
+	"large-put":        {4, putLarge, nil},
+	"lease":            {8, grantAndRevoke, nil},
+	"lock":             {4, lock, nil},
+	"stm":              {8, transfer, nil},
+}
+
+func must[T any](result T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return result
+}
+
+func name(n int) string { return fmt.Sprintf("%sdefault/pod-%08d", prefix, n) }
+
+func expectAll(found int) {
+	if found != *keys && found != *keys+1 { // churn adds one key at most
+		log.Fatalf("found %d keys of %d", found, *keys)
+	}
+}
+
+func fill(c *v3.Client, first int) {
+	var puts []v3.Op
+	for n := first; n < min(first+100, *keys); n++ {
+		puts = append(puts, v3.OpPut(name(n), value))
+	}
+	must(c.Txn(ctx).Then(puts...).Commit())
+}
+
+func churn(c *v3.Client, n int) {
+	key := name(n*7919%*keys) + "-short-lived"
+	must(c.Put(ctx, key, value))
+	must(c.Delete(ctx, key))
+}
+
+func listInPages(c *v3.Client, _ int) {
+	key, revision, found := prefix, int64(0), 0
+	for {
+		page := must(c.Get(ctx, key, v3.WithRange(end), v3.WithLimit(500), v3.WithRev(revision)))
+		if revision == 0 {
+			revision = page.Header.Revision
+		}
+		found += len(page.Kvs)
+		if !page.More {
+			expectAll(found)
+			return
+		}
+		key = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
+	}
+}
+
+func count(c *v3.Client, _ int) {
+	expectAll(int(must(c.Get(ctx, prefix, v3.WithPrefix(), v3.WithCountOnly())).Count))
+}
+
+func listKeys(c *v3.Client, _ int) {
+	expectAll(len(must(c.Get(ctx, prefix, v3.WithPrefix(), v3.WithKeysOnly())).Kvs))
+}
+
+func listAll(c *v3.Client, _ int) {
+	expectAll(len(must(c.Get(ctx, prefix, v3.WithPrefix())).Kvs))
+}
+
+func put(c *v3.Client, n int) { must(c.Put(ctx, fmt.Sprint("other/", n%10000), value)) }
+
+func put100(c *v3.Client, n int) {
+	puts := make([]v3.Op, 100)
+	for i := range puts {
+		puts[i] = v3.OpPut(fmt.Sprint("other/", (n*100+i)%10000), value[:min(256, len(value))])
+	}
+	must(c.Txn(ctx).Then(puts...).Commit())
+}
+
+func watchAndCancel(c *v3.Client, n int) {
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if answer := <-c.Watch(watching, name(n), v3.WithCreatedNotify()); !answer.Created {
+		log.Fatal("no watch: ", answer.Err())
+	}
+}
+
+func hash(c *v3.Client, _ int) { must(c.HashKV(ctx, *endpoint, 0)) }
+
+func snapshot(c *v3.Client, _ int) {
+	answer := must(c.SnapshotWithVersion(ctx))
+	defer answer.Snapshot.Close()
+	must(io.Copy(io.Discard, answer.Snapshot))
+}
+
+var large = strings.Repeat("v", 100<<10)
+
+func putLarge(c *v3.Client, n int) { must(c.Put(ctx, fmt.Sprint("large/", n%100), large)) }
+
+func grantAndRevoke(c *v3.Client, n int) {
+	lease := must(c.Grant(ctx, 60))
+	must(c.Put(ctx, fmt.Sprint("leased/", n), "up", v3.WithLease(lease.ID)))
+	must(c.Revoke(ctx, lease.ID))
+}
+
+func lock(c *v3.Client, _ int) {
+	session := must(concurrency.NewSession(c))
+	must(0, concurrency.NewMutex(session, "lock").Lock(ctx))
+	must(0, session.Close())
+}
+
+func transfer(c *v3.Client, n int) {
+	from, to := fmt.Sprint("account/", n%1000), fmt.Sprint("account/", (n+500)%1000)
+	must(concurrency.NewSTM(c, func(s concurrency.STM) error {
+		s.Put(from, fmt.Sprint(len(s.Get(to))))
+		s.Put(to, fmt.Sprint(len(s.Get(from))))
+		return nil
+	}))
+}
+
+func connect() *v3.Client {
+	c := must(v3.New(v3.Config{Endpoints: []string{*endpoint}}))
+	must(c.Get(ctx, "connected"))
+	return c
+}
+
+// repeat runs an operation in several workers while more() holds, and returns how often.
+func repeat(workers int, run operation, more func(n int) bool) int64 {
+	var group sync.WaitGroup
+	var next, done atomic.Int64
+	c := connect()
+	for range workers {
+		group.Go(func() {
+			for n := int(next.Add(1) - 1); more(n); n = int(next.Add(1) - 1) {
+				run(c, n)
+				done.Add(1)
+			}
+		})
+	}
+	group.Wait()
+	return done.Load()
+}
+
+func main() {
+	flag.Parse()
+	value = strings.Repeat("v", *size)
+	if flag.Arg(0) == "fill" {
+		repeat(4, func(c *v3.Client, n int) { fill(c, n*100) }, func(n int) bool { return n*100 < *keys })
+		return
+	}
+	w, known := workloads[flag.Arg(0)]
+	if !known {
+		log.Fatalf("no workload %q", flag.Arg(0))
+	}
+	var over atomic.Bool
+	var beside sync.WaitGroup
+	if w.beside != nil {
+		beside.Go(func() { repeat(1, w.beside, func(int) bool { return !over.Load() }) })
+	}
+	began := time.Now()
+	done := repeat(w.workers, w.run, func(n int) bool {
+		return n == 0 || time.Since(began).Seconds() < *seconds
+	})
+	took := time.Since(began)
+	over.Store(true)
+	beside.Wait()
+	fmt.Printf("{\"n\": %d, \"rps\": %f}\n", done, float64(done)/took.Seconds())
+}
