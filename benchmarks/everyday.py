@@ -28,6 +28,7 @@ from benchmarks.side_by_side import ENGINES, Side, describe_run, wait_settled  #
 CLIENT = ROOT / ".cache" / "everyday_load"
 WORKLOADS = {
     "pages": "list in pages of 500 at the first page's revision",
+    "page": "one page of 500, from anywhere in the prefix",
     "count": "`count_only` of the prefix",
     "keys": "`keys_only` of the prefix",
     "hashkv": "`HashKV`",
@@ -41,7 +42,7 @@ WORKLOADS = {
     "large-put": "puts of 100 KiB, 4 at a time",
 }
 """Those that read the whole store come before those that make it grow."""
-GROWING = ("pages", "count", "keys")
+GROWING = ("page", "count", "keys")
 
 
 class Setup(NamedTuple):
@@ -154,7 +155,7 @@ def main() -> None:
     ]
     method = (
         f"{describe_run()}. Medians of {a.rounds} alternated rounds of at least {a.seconds:g} s with etcd's Go "
-        f"client. The machine's load average was {os.getloadavg()[2]:.0f}. Beside the three kinds of lists, one "
+        f"client. The machine's load average was {os.getloadavg()[2]:.0f}. Beside pages, counts and `keys_only`, one "
         "more client creates and deletes keys in the prefix as fast as it can. CPU is that of all members per "
         "operation, the work for that client included."
     )

@@ -2,11 +2,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +16,7 @@ import (
 
 	v3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
 )
 
 const prefix = "/registry/pods/"
@@ -39,6 +42,7 @@ type workload struct {
 
 var workloads = map[string]workload{
 	"pages":            {1, listInPages, churn},
+	"page":             {1, readPage, churn},
 	"count":            {1, count, churn},
 	"keys":             {1, listKeys, churn},
 	"puts-beside-list": {8, put, listAll},
@@ -94,6 +98,22 @@ func listInPages(c *v3.Client, _ int) {
 			return
 		}
 		key = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
+	}
+}
+
+var pageRevision int64
+
+// readPage reads single pages from all over the range: at a million keys, etcd needs minutes for a list.
+func readPage(c *v3.Client, n int) {
+	_, place := math.Modf(0.5 + float64(n)*math.Phi)
+	key := name(int(place * float64(*keys-500)))
+	if n%200 == 0 {
+		pageRevision = 0
+	}
+	page := must(c.Get(ctx, key, v3.WithRange(end), v3.WithLimit(500), v3.WithRev(pageRevision)))
+	pageRevision = cmp.Or(pageRevision, page.Header.Revision)
+	if len(page.Kvs) != 500 {
+		log.Fatalf("a page has %d keys", len(page.Kvs))
 	}
 }
 
@@ -161,7 +181,7 @@ func transfer(c *v3.Client, n int) {
 }
 
 func connect() *v3.Client {
-	c := must(v3.New(v3.Config{Endpoints: []string{*endpoint}}))
+	c := must(v3.New(v3.Config{Endpoints: []string{*endpoint}, Logger: zap.NewNop()}))
 	must(c.Get(ctx, "connected"))
 	return c
 }
