@@ -1,4 +1,4 @@
-"""Fair scheduling of long answers, a few milliseconds at a time."""
+"""Fair scheduling of long answers, about a millisecond at a time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-TURN_S: Final = 0.004
+TURN_S: Final = 0.001
 """A piece that has begun ends later: most take less than a millisecond, none more than some."""
 Work = Callable[[], None]
 T = TypeVar("T")
