@@ -17,7 +17,7 @@ from raftkv.server.disks.snapshots.leftovers import EXPORT_PREFIX
 from raftkv.server.disks.snapshots.writers import WriterError
 from raftkv.server.process.large_files import end_in_background, remove
 
-CHUNK_BYTES: Final = 64 << 10
+CHUNK_BYTES: Final = 256 << 10
 _LOG: Final = logging.getLogger("raftkv.snapshots")
 Deliver = Callable[[SnapshotSource | ApiError], None]
 
