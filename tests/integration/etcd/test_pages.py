@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.long]
 ENDPOINTS = "https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379"
 HEALTHY = "cluster is healthy with 3 members"
 ROOT_SHELL = "set -a; . /etc/etcd/environment; set +a"
-SNAPSHOT = re.compile(r"/\S+/etcd-snapshot-[0-9.-]+\.tar\.gz")
+SNAPSHOT = re.compile(r"path: (\S+)")
 
 
 def open_shell(directory: Path, model: str = "") -> Shell:
@@ -277,7 +277,8 @@ def test_access_and_revert_keys(juju, shell):
     shell.run("raftkvctl put app/colour blue && raftkvctl del app/colour")
     page = Page("docs/how-to/revert-keys.md", shell)
     history = page.run("history", shows='PUT "app/colour" "blue" time=')
-    page.replace("--to-revision 5", f"--to-revision {history.split()[0]}")
+    (revision,) = re.findall(r"(\d+) PUT", history)
+    page.replace("--to-revision 5", f"--to-revision {revision}")
     page.run("--dry-run", shows="create 1, change 0, delete 0")
     assert page.run("raftkvctl get").split() == ["app/colour", "blue"]
     page.end()
