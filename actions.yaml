@@ -178,6 +178,12 @@ verify-snapshot:
       type: integer
       description: The same by revision.
   additionalProperties: false
+status-detail:
+  description: |
+    List every condition behind the status, with its code and its remedy.
+    The status line has room for problems only, and Juju shortens it. Results: `unit`, on the leader also
+    `app`, and both as `json`.
+  additionalProperties: false
 members:
   description: |
     List the members of the cluster.

@@ -68,6 +68,7 @@ nav:
   - Reference:
       - docs/reference/actions.md
       - docs/reference/configuration.md
+      - docs/reference/statuses.md
       - docs/reference/relations.md
       - docs/reference/membership.md
       - docs/reference/backups.md

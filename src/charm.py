@@ -14,7 +14,7 @@ if __name__ == "__main__":
 
 import ops
 
-from etcd_charm.cluster.status import Level
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.reconcile.actions.dispatch import Actions
 from etcd_charm.reconcile.goal_state import GoalState, JujuGoalState
 from etcd_charm.reconcile.lifecycle import Teardown

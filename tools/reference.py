@@ -15,6 +15,7 @@ import reference_charm
 import reference_metrics
 import reference_python
 import reference_raftkvctl
+import reference_statuses
 
 DIRECTORY = Path(__file__).resolve().parent.parent / "docs/reference"
 PAGES: dict[str, Callable[[], dict[str, str]]] = {
@@ -23,6 +24,7 @@ PAGES: dict[str, Callable[[], dict[str, str]]] = {
     "metrics.md": reference_metrics.render,
     "python-api.md": reference_python.render,
     "raftkvctl.md": reference_raftkvctl.render,
+    "statuses.md": reference_statuses.render,
 }
 """For each page, the function that returns its generated sections by name."""
 

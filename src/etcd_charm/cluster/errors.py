@@ -2,6 +2,8 @@
 
 import errno
 
+from etcd_charm.cluster.conditions import Code
+
 FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 """What a disk answers that takes no files."""
 
@@ -16,3 +18,7 @@ class Retry(CharmError):  # noqa: N818 - it asks for something rather than namin
 
 class NeedsOperator(CharmError):  # noqa: N818 - named after what it asks for
     """Only a human can go on; the message says what to do and becomes a `blocked` status."""
+
+    def __init__(self, message: str, code: Code = Code.NEEDS_OPERATOR) -> None:
+        super().__init__(message)
+        self.code = code

@@ -9,6 +9,7 @@
 
 from dataclasses import replace
 
+from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.facts import DataState, Facts
 from etcd_charm.cluster.interfaces.access import (
     UNKNOWN,
@@ -61,8 +62,8 @@ LEAVING_S = 5
 
 
 UNUSABLE = {
-    DataState.DETACHED: "its storage was detached: attach it again",
-    DataState.UNMOUNTED: "the storage of its data is not mounted: mount it",
+    DataState.DETACHED: ("its storage was detached", "attach it again"),
+    DataState.UNMOUNTED: ("the storage of its data is not mounted", "mount it"),
 }
 PAUSED = "paused: run the action resume"
 
@@ -101,14 +102,14 @@ def decide(facts: Facts) -> Plan:
     return replace(plan, app=app)
 
 
-def _describe_unusable(facts: Facts) -> str:
+def _describe_unusable(facts: Facts) -> Condition:
     """Return what to do about missing storage. Removal is a way out only beside a quorum."""
-    remedy, view, own = UNUSABLE[facts.engine.data], facts.view, facts.member
+    (problem, remedy), view, own = UNUSABLE[facts.engine.data], facts.view, facts.member
     if facts.engine.is_paused and facts.engine.is_running:
         view = None  # its quorum may end with the stop of this member
     if view is not None and view.has_quorum and (own is None or keeps_quorum_without(view, own)):
-        return f"{remedy}, or remove the unit"
-    return f"{remedy}; the cluster may need this data"
+        return Code.STORAGE_MISSING.report(problem, f"{remedy}, or remove the unit")
+    return Code.STORAGE_MISSING.report(problem, f"{remedy}; the cluster may need this data")
 
 
 def _decide_authorities(facts: Facts) -> Plan:
@@ -152,7 +153,7 @@ def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
     if facts.restore is None and facts.rebuild is None:
         return _add_idle_access(facts, replace(plan, app=_decide_app(facts, plan)))
     if facts.is_leader:
-        reason = plan.waiting.reason if plan.waiting else plan.blocked
+        reason = plan.waiting.reason if plan.waiting else str(plan.blocked)
         plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
     outcome = rebuild.decide_outcome if facts.restore is None else restore.decide_outcome
     return replace(plan, app=outcome(facts))
@@ -171,8 +172,8 @@ def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
     if facts.view.has_quorum and not plan.steps:
         chores = decide_for_others(facts, facts.view)
         plan = replace(plan, steps=chores.steps, absent_since_s=chores.absent_since_s)
-    kept, access = _add_access(facts, replace(plan, waiting=None, blocked=""))
-    waiting = kept.waiting or Waiting(plan.blocked or PAUSED, WokenBy.TIMER, WATCH_S)
+    kept, access = _add_access(facts, replace(plan, waiting=None, blocked=None))
+    waiting = kept.waiting or Waiting(str(plan.blocked or PAUSED), WokenBy.TIMER, WATCH_S)
     app = replace(plan.app, access=access.record)
     return replace(plan, steps=kept.steps, app=app, waiting=waiting)
 

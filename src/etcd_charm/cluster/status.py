@@ -1,14 +1,15 @@
-"""Unit and application status.
+"""The conditions of a unit and of the application, from the facts and the plan of a hook.
 
 A wrong option, a missing step of the operator and a lost quorum are `blocked`. What ends by
 itself is `waiting`. `active` needs this unit's member to vote, a Raft leader, and every member of
 the list to take part: a cluster that lives on its reserve is not healthy.
 """
 
-import enum
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from etcd_charm.cluster.ages import format_age
+from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition, Level, Report, render
 from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
@@ -27,16 +28,14 @@ from etcd_charm.cluster.members.preference import is_zone_unknown
 from etcd_charm.cluster.members.rebuild import has_failed
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.steps import Plan
-from etcdwire.data_classes import frozen
 
 DISK_LOW_PERCENT = 10
 DISK_SLOW_MS = 500
 """As in etcd's own alert rules."""
 
-
-PROMOTED = (
-    "option follow: this cluster took over and takes writes, so it follows none: reset the option; to "
-    "follow another cluster, deploy a new application"
+PROMOTED = Code.CANNOT_FOLLOW.report(
+    "option follow: this cluster took over and takes writes, so it follows none",
+    "reset the option; to follow another cluster, deploy a new application",
 )
 FENCED = (
     "takes no writes: a standby took over, or tried to. If it takes writes, remove this; run "
@@ -48,104 +47,129 @@ KEEPS_SETTINGS = "the former settings stay"
 UNATTENDED = "the charm changes nothing meanwhile; the action health says how the cluster is"
 CUT_OFF = "cut off or far behind"
 NEXT_UNIT = {2: "a third", 4: "a fifth", 6: "a seventh"}
-VOTERS_LOST = "the units of all voting members are gone, and their data with them: run restore"
-
-
-REBUILD_FAILED = "and rebuild-cluster could not start a member alone: run restore"
-
-
-class Level(enum.Enum):
-    """The statuses that a charm may set."""
-
-    ACTIVE = "active"
-    WAITING = "waiting"
-    BLOCKED = "blocked"
-    MAINTENANCE = "maintenance"
-
-
-@frozen
-class Report:
-    """One status line."""
-
-    level: Level
-    message: str
-
-
-NO_UNITS = Report(Level.WAITING, "no units: juju add-unit")
+VOTERS_LOST = Code.DATA_LOST.report(
+    "the units of all voting members are gone, and their data with them", "run restore"
+)
+REBUILD_FAILED = Code.DATA_LOST.report(
+    "rebuild-cluster could not start a member alone", "run restore"
+)
+PAUSED = Code.PAUSED.report("paused", "run the action resume", retry_after_s=0)
+LEAVING = Code.LEAVING.report("leaving", retry_after_s=0)
+NO_UNITS = Code.NO_UNITS.report("no units", "juju add-unit", retry_after_s=0)
 """Juju keeps the last status of an application, so the last leader leaves a true one."""
 
 
-def describe_problems(problems: tuple[Problem, ...], effect: str) -> Report:
+def describe_problems(problems: tuple[Problem, ...], effect: str) -> Condition:
     """Name every option that cannot be used, and its effect on the cluster if there is one."""
     named = "wrong option " + "; ".join(map(str, problems))
-    return Report(Level.BLOCKED, f"{named} ({effect})" if effect else named)
+    return Code.WRONG_OPTION.report(f"{named} ({effect})" if effect else named)
 
 
-def add_problems(report: Report, problems: tuple[Problem, ...], *, is_serving: bool) -> Report:
-    """Name wrong options beside whatever else there is to say."""
-    if not problems:
-        return report
-    effect = KEEPS_RUNNING if report.level is Level.ACTIVE else KEEPS_SETTINGS
-    named = describe_problems(problems, effect if is_serving else "")
-    if report.level is Level.ACTIVE:
-        return named
-    level = Level.BLOCKED if report.level is Level.WAITING else report.level
-    return Report(level, f"{report.message}; {named.message}")
+def _add_problems(facts: Facts, found: list[Condition]) -> list[Condition]:
+    if not facts.problems:
+        return found
+    effect = KEEPS_RUNNING if _is_well(found) else KEEPS_SETTINGS
+    return [*found, describe_problems(facts.problems, effect if facts.cluster_id else "")]
 
 
-def describe_neighbour(unit: str, neighbour: str) -> Report:
+def _is_well(conditions: Sequence[Condition]) -> bool:
+    return all(condition.level is Level.ACTIVE for condition in conditions)
+
+
+def describe_neighbour(unit: str, neighbour: str) -> Condition:
     """Say why a unit does nothing on a machine that has another unit's etcd."""
     application = unit.partition("/")[0]
-    return Report(
-        Level.BLOCKED,
-        f"{neighbour} has its etcd on this machine, and there is room for one: juju remove-unit "
-        f"{unit}, then juju add-unit {application} on another machine or in a container",
+    return Code.MACHINE_TAKEN.report(
+        f"{neighbour} has its etcd on this machine, and there is room for one",
+        f"juju remove-unit {unit}, then juju add-unit {application} on another machine or in a "
+        "container",
     )
 
 
-def describe(facts: Facts, plan: Plan) -> Report:
-    """Return the status of a unit from what it saw last and what it still waits for."""
+def describe(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report:
+    """Return the status of a unit. ``flaws``: what the hook could not do on this machine."""
     if facts.is_dying:
-        return Report(Level.MAINTENANCE, "leaving")
-    if plan.blocked:
-        return Report(Level.BLOCKED, plan.blocked)
-    if facts.restore is not None or facts.rebuild is not None:
-        reason = plan.waiting.reason if plan.waiting else "restoring"
-        return Report(Level.MAINTENANCE, reason)
-    if facts.engine.is_paused:
-        return Report(Level.MAINTENANCE, "paused: run the action resume")
+        return render([LEAVING])
+    return render([*_add_problems(facts, _list_service(facts, plan)), *flaws])
+
+
+def describe_service(facts: Facts, plan: Plan) -> Report:
+    """Return what the action `health` says: a standby is only healthy while it follows."""
+    own, view = _list_service(facts, plan), facts.view
+    if not _is_well(own) or view is None:
+        return render(own)
+    if view.follow_problem:
+        return render([_describe_refused_follow(view)])
+    if view.standby is not None:
+        part = describe_standby(view.standby, _say_promote(facts))
+        return render(own if part.level is Level.ACTIVE else [part])
+    wrong = tuple(problem for problem in facts.problems if problem.option == "follow")
+    if wrong and not view.is_promoted:
+        return render([describe_problems(wrong, "this cluster copies nothing")])
+    return render(own)
+
+
+def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
+    """Return how this unit's member and its cluster serve."""
+    if facts.is_dying:
+        return [LEAVING]
+    found = [plan.blocked] if plan.blocked else []
     if facts.clock_problem:
-        return Report(Level.BLOCKED, facts.clock_problem)
-    disk = describe_bad_disk(facts.engine.disk)
-    if disk:
-        return Report(Level.BLOCKED, disk)
-    view = facts.view
+        found.append(Code.CLOCK_WRONG.report(facts.clock_problem))
+    if disk := describe_bad_disk(facts.engine.disk):
+        found.append(Code.DISK_FULL.report(disk))
+    if facts.restore is not None or facts.rebuild is not None:
+        code = Code.REBUILDING if facts.restore is None else Code.RESTORING
+        found.append(code.report(plan.waiting.reason if plan.waiting else str(code)))
+    elif facts.engine.is_paused:
+        found.append(PAUSED)
+    else:
+        found += _list_member(facts, plan)
+    return [*found, *list_notes(facts)]
+
+
+def _list_member(facts: Facts, plan: Plan) -> Iterator[Condition]:
+    view, own = facts.view, facts.member
     if facts.has_lost_voters:
-        return Report(Level.BLOCKED, VOTERS_LOST)
-    if view is not None and facts.engine.is_running and not view.has_quorum:
-        report = _describe_health(facts, view)  # also on the data of a unit that is gone
-        if has_failed(facts) and report.level is Level.BLOCKED:
-            return Report(Level.BLOCKED, f"{report.message}, {REBUILD_FAILED}")
-        own = facts.start_problem if facts.member else ""
-        return Report(report.level, f"{report.message}; {own}") if own else report
-    if view is None or facts.member is None or not facts.engine.is_running:
-        reason = plan.waiting.reason if plan.waiting else "not a member yet"
-        return Report(Level.WAITING, reason)
-    if view.standby is not None and view.standby.phase == "retired":
-        return describe_standby(view.standby, "")
-    health = _describe_health(facts, view)
-    own = facts.start_problem or _describe_move(facts)
-    if health.level is not Level.ACTIVE:
-        return Report(health.level, f"{own}; {health.message}") if own else health
-    if facts.member.is_learner:
-        return Report(Level.WAITING, own or _describe_learner(facts.member, view))
-    if view.standby is not None and view.standby.phase == "copying":
-        return describe_standby(view.standby, "")  # it serves no reads either
-    prefix = "(leader) " if facts.is_leader else ""
-    notes = "".join(f", {note}" for note in list_notes(facts))
-    joining = f", {len(view.learners)} joining" if view.learners else ""
-    joining += _describe_absent_learners(view)
-    return Report(Level.ACTIVE, f"{prefix}{health.message}{joining}{notes}")
+        yield VOTERS_LOST
+    elif view is not None and facts.engine.is_running and not view.has_quorum:
+        health = _list_health(facts, view)  # also on the data of a unit that is gone
+        yield from health
+        if has_failed(facts) and health[0].code is Code.NO_QUORUM:
+            yield REBUILD_FAILED
+        elif own is not None and facts.start_problem:
+            yield Code.STARTING.report(facts.start_problem)
+    elif view is None or own is None or not facts.engine.is_running:
+        if not plan.blocked:
+            yield _describe_wait(facts, plan, "not a member yet")
+    else:
+        yield from _list_running(facts, view, own)
+
+
+def _describe_wait(facts: Facts, plan: Plan, default: str) -> Condition:
+    code = Code.STARTING if facts.engine.data is DataState.OURS else Code.JOINING
+    return code.report(plan.waiting.reason if plan.waiting else default)
+
+
+def _list_running(facts: Facts, view: ClusterView, own: MemberView) -> Iterator[Condition]:
+    """Yield the conditions of a running member whose cluster has a quorum."""
+    health = _list_health(facts, view)
+    if view.standby is not None and view.standby.phase in ("retired", "copying"):
+        yield describe_standby(view.standby, "")  # it serves no reads either
+    reason = facts.start_problem or _describe_move(facts)
+    if reason and (health or own.is_learner):
+        yield (Code.STARTING if facts.start_problem else Code.JOINING).report(reason)
+    elif own.is_learner and not health:
+        yield Code.JOINING.report(_describe_learner(own, view))
+    yield from health
+    if not health:
+        voters, prefix = len(view.voters), "(leader) " if facts.is_leader else ""
+        noun = "member" if voters == 1 else "members"
+        yield Code.HEALTHY.report(f"{prefix}cluster is healthy with {voters} {noun}")
+        if view.learners:
+            yield Code.CHANGE_PENDING.report(
+                f"{len(view.learners)} joining{_describe_absent_learners(view)}"
+            )
 
 
 def _describe_absent_learners(view: ClusterView) -> str:
@@ -154,44 +178,12 @@ def _describe_absent_learners(view: ClusterView) -> str:
     return f", {describe_absent(absent)}" if absent else ""
 
 
-def describe_service(facts: Facts, plan: Plan) -> Report:
-    """Return what the action `health` says: a standby is only healthy while it follows."""
-    own = describe(facts, plan)
-    if own.level is not Level.ACTIVE or facts.view is None:
-        return own
-    if facts.view.follow_problem:
-        return _describe_refused_follow(facts.view)
-    if facts.view.standby is None:
-        wrong = tuple(problem for problem in facts.problems if problem.option == "follow")
-        if wrong and not facts.view.is_promoted:
-            return describe_problems(wrong, "this cluster copies nothing")
-        return own
-    part = describe_standby(facts.view.standby, f"juju run {facts.unit} promote force=true")
-    return own if part.level is Level.ACTIVE else part
+def _describe_refused_follow(view: ClusterView) -> Condition:
+    return Code.CANNOT_FOLLOW.report(f"option follow: {view.follow_problem}")
 
 
-def _describe_refused_follow(view: ClusterView) -> Report:
-    return Report(Level.BLOCKED, f"option follow: {view.follow_problem}")
-
-
-def _describe_cluster(view: ClusterView) -> Report:
-    """Return how the cluster is as a whole: the same from every unit."""
-    if not view.has_quorum:
-        return _describe_no_quorum(view)
-    if view.is_fenced:
-        return Report(Level.BLOCKED, FENCED)
-    if view.alarms:
-        return Report(Level.BLOCKED, f"alarm {', '.join(view.alarms)}: see the action alarm-list")
-    absent = [member for member in view.voters if not member.takes_part]
-    voters = len(view.voters)
-    if absent:
-        return Report(
-            Level.WAITING,
-            f"cluster is degraded: {voters - len(absent)} of {voters} members healthy, "
-            f"{describe_absent(absent)}",
-        )
-    noun = "member" if voters == 1 else "members"
-    return Report(Level.ACTIVE, f"cluster is healthy with {voters} {noun}")
+def _say_promote(facts: Facts) -> str:
+    return f"juju run {facts.unit} promote force=true"
 
 
 def describe_absent(members: Sequence[MemberView]) -> str:
@@ -203,60 +195,66 @@ def describe_absent(members: Sequence[MemberView]) -> str:
     return ", ".join(parts)
 
 
-def _describe_health(facts: Facts, view: ClusterView) -> Report:
-    """Return how the cluster is, also where its members answer and have no room to write."""
-    health = _describe_cluster(view)
-    if not facts.bad_disks or view.alarms:
-        return health
+def _list_health(facts: Facts, view: ClusterView) -> list[Condition]:
+    """Return what is wrong with the cluster as a whole: the same from every unit."""
+    found = list(_list_troubles(view)) if view.has_quorum else [_describe_no_quorum(view)]
+    if not facts.bad_disks:
+        return found
     names, members = ", ".join(facts.bad_disks), set(map(name_member, facts.bad_disks))
-    is_one = len(facts.bad_disks) == 1
-    disks = f"the disk of {names} is" if is_one else f"the disks of {names} are"
+    disks = f"the disk of {names} is" if len(members) == 1 else f"the disks of {names} are"
     disks += " full or read-only"
-    if health.level is Level.BLOCKED:
-        return Report(Level.BLOCKED, f"{health.message}; {disks}")
-    is_degraded = health.level is not Level.ACTIVE
     able = sum(voter.takes_part and voter.name not in members for voter in view.voters)
-    if able > len(view.voters) // 2:
-        text = f"{health.message}; {disks}" if is_degraded else f"cluster is degraded: {disks}"
-        return Report(Level.WAITING, text)
-    rest = f"; {health.message}" if is_degraded else ""
-    return Report(Level.BLOCKED, f"writes fail, or will soon: {disks}{rest}")
+    if able <= len(view.voters) // 2 and all(one.level is not Level.BLOCKED for one in found):
+        return [*found, Code.WRITES_FAIL.report(f"writes fail, or will soon: {disks}")]
+    return [*found, Code.DEGRADED.report(disks if found else f"cluster is degraded: {disks}")]
 
 
-def describe_standby(standby: StandbyView, promote: str) -> Report:
+def _list_troubles(view: ClusterView) -> Iterator[Condition]:
+    if view.is_fenced:
+        yield Code.REPLACED.report(FENCED)
+    elif view.alarms:
+        yield Code.ALARM.report(f"alarm {', '.join(view.alarms)}", "see the action alarm-list")
+    if absent := [member for member in view.voters if not member.takes_part]:
+        voters = len(view.voters)
+        yield Code.DEGRADED.report(
+            f"cluster is degraded: {voters - len(absent)} of {voters} members healthy, "
+            f"{describe_absent(absent)}"
+        )
+
+
+def describe_standby(standby: StandbyView, promote: str) -> Condition:
     """Return how a cluster is that takes no writes. `promote` is the command for an emergency."""
     other = standby.other or "another cluster"
     match standby.phase:
         case "copying":
             reason = f": {standby.problem}" if standby.problem else ""
-            return Report(Level.WAITING, f"standby, being filled from {other}{reason}")
+            return Code.STANDBY_BEHIND.report(f"standby, being filled from {other}{reason}")
         case "following" if standby.problem:
-            text = f"standby cannot follow {other}: {standby.problem}; if that is lost: {promote}"
-            return Report(Level.WAITING, text)
+            text = f"standby cannot follow {other}: {standby.problem}; if that is lost"
+            return Code.STANDBY_BEHIND.report(text, promote)
         case "following":
             lag = f"{standby.behind} revisions and {standby.lag_ms / 1000:.1f} s behind"
-            return Report(Level.ACTIVE, f"standby of {other}, {lag}")
+            return Code.STANDBY.report(f"standby of {other}, {lag}")
         case "retired" if standby.problem:
             text = f"takes no writes: {other} took over; cannot follow yet: {standby.problem}"
-            return Report(Level.BLOCKED, text)
+            return Code.REPLACED.report(text)
         case "retired":
             text = f"takes no writes: {other} took over; follow it (option follow), or remove this"
-            return Report(Level.BLOCKED, text)
+            return Code.REPLACED.report(text)
         case _:
-            return Report(Level.WAITING, f"handing over to {other}")
+            return Code.STANDBY_BEHIND.report(f"handing over to {other}")
 
 
-def _describe_no_quorum(view: ClusterView) -> Report:
+def _describe_no_quorum(view: ClusterView) -> Condition:
     reachable = sum(voter.is_reachable for voter in view.voters)
     total = len(view.voters)
     if reachable > total // 2:
-        return Report(Level.WAITING, "cluster is electing a leader")
+        return Code.NO_LEADER.report("cluster is electing a leader")
     if reachable + sum(voter.is_slow for voter in view.voters) > total // 2:
         text = f"{reachable} of {total} members answer in time, others only take connections"
-        return Report(Level.WAITING, f"{text}: their machines are busy, or they hang")
-    return Report(
-        Level.BLOCKED,
-        f"cluster-health check failed: {reachable} of {total} members answer, no quorum",
+        return Code.NO_LEADER.report(f"{text}: their machines are busy, or they hang")
+    return Code.NO_QUORUM.report(
+        f"cluster-health check failed: {reachable} of {total} members answer, no quorum"
     )
 
 
@@ -274,44 +272,47 @@ def _describe_move(facts: Facts) -> str:
 
 
 def describe_bad_disk(disk: Disk) -> str:
-    """Return why the disk of the data takes no more; empty if it does."""
+    """Return why the data disk takes no more; empty if it does."""
     if disk.is_read_only:
-        return "the disk of the data is read-only: see dmesg on the machine"
+        return "data disk read-only: see dmesg on the machine"
     if disk.lacks_inodes:
-        return "the disk of the data is full: it has no free inodes, see df -i on the machine"
+        return "data disk full: it has no free inodes, see df -i on the machine"
     if disk.is_bad:
-        return f"the disk of the data is full: {disk.free_bytes >> 20} MiB free"
+        return f"data disk full: {disk.free_bytes >> 20} MiB free"
     return ""
 
 
-def list_notes(facts: Facts) -> tuple[str, ...]:
-    """Return what an operator should know of a unit that serves well."""
-    notes = []
+def list_notes(facts: Facts) -> Iterator[Condition]:
+    """Yield what an operator should know of a unit, although it keeps no member from serving."""
     disk = facts.engine.disk
     if disk.total_bytes and disk.free_bytes * 100 < disk.total_bytes * DISK_LOW_PERCENT:
-        used = 100 - disk.free_bytes * 100 // disk.total_bytes
-        notes.append(f"disk {used} % full")
+        yield Code.DISK_LOW.report(
+            f"disk {100 - disk.free_bytes * 100 // disk.total_bytes} % full"
+        )
     if disk.sync_p99_ms >= DISK_SLOW_MS:
-        notes.append(f"slow disk: syncs take {disk.sync_p99_ms / 1000:.1f} s (p99)")
+        yield Code.DISK_SLOW.report(f"slow disk: syncs take {disk.sync_p99_ms / 1000:.1f} s (p99)")
     days = facts.engine.expires_in_days
     if days is not None and days < facts.settings.warning_days:
-        notes.append("a certificate has expired" if days < 0 else f"certificate ends in {days} d")
+        text = "a certificate has expired" if days < 0 else f"certificate ends in {days} d"
+        yield Code.CERTIFICATE_EXPIRING.report(text)
     if facts.authority_problem:
-        what = "new certificate" if facts.engine.has_related_certificate else "certificate"
-        notes.append(f"no {what} of the related authority: {facts.authority_problem}")
+        renewal = " to renew" if facts.engine.has_related_certificate else ""
+        text = f"waiting for the TLS provider{renewal}: {facts.authority_problem}"
+        yield Code.TLS_PENDING.report(text)
     if facts.trust_awaited:
-        notes.append(f"new authority not trusted yet by {', '.join(facts.trust_awaited)}")
+        who = ", ".join(facts.trust_awaited)
+        yield Code.TLS_PENDING.report(f"new authority not trusted yet by {who}")
     if facts.view is not None and facts.view.standby is not None:
-        notes.append("takes no writes")
+        # No event announces that a copy is complete, or that the primary is lost.
+        yield Code.STANDBY.report("takes no writes", retry_after_s=RECHECK_S)
     if move := _describe_move(facts):
-        notes.append(move)
+        yield Code.CHANGE_PENDING.report(move)
     if is_zone_unknown(facts):
-        notes.append(f"no unit in leader-zone {facts.settings.leader_zone}")
+        yield Code.ZONE_UNKNOWN.report(f"no unit in leader-zone {facts.settings.leader_zone}")
     if facts.serving_url.startswith("http://"):
-        notes.append("plain http")
+        yield Code.PLAIN_HTTP.report("plain http")
     if facts.engine.restore_problem and facts.restore_failure:  # until an operator has seen it
-        notes.append("the last restore failed")
-    return tuple(notes)
+        yield Code.RESTORE_FAILED.report("the last restore failed")
 
 
 def describe_tolerance(voters: int) -> str:
@@ -344,66 +345,80 @@ def _list_former(facts: Facts, plan: Plan) -> list[UnitName]:
 def describe_app(facts: Facts, plan: Plan) -> Report | None:
     """Return the status of the application as its leader sees it; `None` where it cannot know."""
     if facts.is_dying and not facts.units_alive:
-        return NO_UNITS
-    if facts.restore is not None:
-        return Report(Level.MAINTENANCE, f"{facts.restore.unit} restores a snapshot")
-    if facts.rebuild is not None:
-        return Report(Level.MAINTENANCE, "rebuilding from the freshest survivor")
-    report = _describe_running_app(facts, plan)
-    if report is None or not facts.restore_failure:
-        return report
-    failure = f"the last restore did not happen: {facts.restore_failure}"
-    return Report(report.level, f"{report.message}, {failure}")
+        found = [NO_UNITS]
+    elif facts.restore is not None:
+        found = [Code.RESTORING.report(f"{facts.restore.unit} restores a snapshot")]
+    elif facts.rebuild is not None:
+        found = [Code.REBUILDING.report("rebuilding from the freshest survivor")]
+    elif found := _list_cluster(facts, plan):
+        found += [*_list_clients(facts), *_list_backups(facts)]
+        if facts.restore_failure:  # said at any level: it may be why the cluster is unwell
+            text = f"the last restore did not happen: {facts.restore_failure}"
+            found.append(replace(Code.RESTORE_FAILED.report(text), level=render(found).level))
+    else:
+        return None
+    return render(_add_problems(facts, found))
 
 
-def _describe_running_app(facts: Facts, plan: Plan) -> Report | None:
-    if facts.has_lost_voters:
-        return Report(Level.BLOCKED, VOTERS_LOST)
+def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
+    """Return how the cluster is; nothing where this unit cannot know."""
     view = facts.view
+    if facts.has_lost_voters:
+        return [VOTERS_LOST]
     if facts.is_dying and (view is None or not view.has_quorum):
-        return None  # a leaving unit may not be able to ask: the next leader sets the status
+        return []  # a leaving unit may not be able to ask: the next leader sets the status
+    found = []
     if facts.clock_problem:
-        return Report(Level.BLOCKED, f"{facts.unit}: {facts.clock_problem}")
-    if view is None and not plan.blocked and _knows_no_member(facts):
-        return None  # a leader that has just been added has not met the others yet
+        found.append(Code.CLOCK_WRONG.report(f"{facts.unit}: {facts.clock_problem}"))
     if view is None:
-        reason = plan.blocked or (plan.waiting.reason if plan.waiting else "no member answers")
-        return Report(Level.BLOCKED if plan.blocked else Level.WAITING, reason)
-    health = _describe_health(facts, view)
-    if health.level is not Level.ACTIVE:
-        return health
+        if not plan.blocked and _knows_no_member(facts):
+            return found  # a leader that has just been added has not met the others yet
+        return [*found, plan.blocked or _describe_wait(facts, plan, "no member answers")]
+    health = _list_health(facts, view)
+    found += health
+    if view.follow_problem:
+        found.append(_describe_refused_follow(view))
+    elif view.is_promoted and facts.is_to_follow:
+        found.append(PROMOTED)
+    if view.standby is not None:
+        found.append(describe_standby(view.standby, _say_promote(facts)))
+    if not health:
+        found.append(Code.HEALTHY.report(describe_tolerance(len(view.voters))))
+    if former := _list_former(facts, plan):
+        text = f"{len(former)} still to restart: {', '.join(former)}"
+        found.append(Code.CHANGE_PENDING.report(text + _describe_absent_learners(view)))
+    if progress := describe_progress(facts):
+        found.append(Code.CA_ROTATION.report(progress))
+    return found
+
+
+def _list_clients(facts: Facts) -> Iterator[Condition]:
     refused = [entry for entry in facts.client_refusals if entry.refusal.code != INCOMPLETE]
     if refused:
         first = refused[0]
         more = f" (and {len(refused) - 1} more)" if len(refused) > 1 else ""
-        return Report(Level.BLOCKED, f"{first.application} is refused{more}: {first.refusal}")
-    if facts.snapshot_key_problem:
-        return Report(Level.BLOCKED, facts.snapshot_key_problem)
-    if facts.bucket_problem:
-        return Report(Level.BLOCKED, f"snapshots stay on the units: {facts.bucket_problem}")
-    if view.follow_problem:
-        return _describe_refused_follow(view)
-    if view.is_promoted and facts.is_to_follow:
-        return Report(Level.BLOCKED, PROMOTED)
-    text = describe_tolerance(len(view.voters))
-    if former := _list_former(facts, plan):
-        text += f", {len(former)} still to restart: {', '.join(former)}"
-        text += _describe_absent_learners(view)
-    if view.standby is not None:
-        part = describe_standby(view.standby, f"juju run {facts.unit} promote force=true")
-        if part.level is not Level.ACTIVE:
-            return part
-        text = f"{part.message}, {text}"
+        yield Code.CLIENT_REFUSED.report(f"{first.application} is refused{more}: {first.refusal}")
     for entry in facts.client_refusals:
-        text += f", {entry.application} is not let in yet: {entry.refusal.problem}"
-    progress = describe_progress(facts)
-    text += f", {progress}" if progress else ""
-    for note in (facts.bucket_awaited, facts.archive_problem, facts.archive_note):
-        text += f", {note}" if note else ""
-    if facts.settings.snapshot_schedule and facts.snapshot is not None:
-        if facts.snapshot.problem:
-            return Report(Level.BLOCKED, f"scheduled snapshot failed: {facts.snapshot.problem}")
-        text += f", verified snapshot {format_age(facts.now_s - facts.snapshot.taken_s)} ago"
-        if facts.snapshot.unit not in facts.units_alive:
-            text += f" on {facts.snapshot.unit}, which was removed: another one follows"
-    return Report(Level.ACTIVE, text)
+        if entry not in refused:
+            text = f"{entry.application} is not let in yet: {entry.refusal.problem}"
+            yield Code.CLIENT_PENDING.report(text)
+
+
+def _list_backups(facts: Facts) -> Iterator[Condition]:
+    if facts.snapshot_key_problem:
+        yield Code.BACKUP_FAILING.report(facts.snapshot_key_problem)
+    if facts.bucket_problem:
+        yield Code.BACKUP_FAILING.report(f"snapshots stay on the units: {facts.bucket_problem}")
+    if facts.archive_problem:
+        yield Code.ARCHIVE_BEHIND.report(facts.archive_problem, retry_after_s=RECHECK_S)
+    yield from map(Code.BACKUP.report, filter(None, (facts.bucket_awaited, facts.archive_note)))
+    record = facts.snapshot
+    if record is None or not facts.settings.snapshot_schedule:
+        return
+    if record.problem:
+        yield Code.BACKUP_FAILING.report(f"scheduled snapshot failed: {record.problem}")
+        return
+    text = f"verified snapshot {format_age(facts.now_s - record.taken_s)} ago"
+    if record.unit not in facts.units_alive:
+        text += f" on {record.unit}, which was removed: another one follows"
+    yield Code.BACKUP.report(text)

@@ -2,6 +2,7 @@
 
 import enum
 
+from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.facts import Access, Claim, MemberId, Rebuild, Rotation, Turn
 from etcdwire.data_classes import frozen
 
@@ -204,7 +205,7 @@ class Plan:
     steps: tuple[Step, ...] = ()
     app: AppWrites = AppWrites()
     waiting: Waiting | None = None
-    blocked: str = ""
+    blocked: Condition | None = None
     restart_wanted: str = ""
     """For this unit's databag: the configuration it wants to restart with, empty if none."""
     turn_done: int = 0

@@ -5,15 +5,17 @@ wait ends in a status, and in the plan, which says what triggers the next hook.
 """
 
 import contextlib
+import errno
 import logging
 import secrets
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import fields, replace
 
 import ops
 
 from etcd_charm.cluster import status
+from etcd_charm.cluster.conditions import Code, Condition, Report, render
 from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
 from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState, UnitName, name_member
 from etcd_charm.cluster.interfaces import tls
@@ -23,6 +25,7 @@ from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.members.rebuild import find_outlived
 from etcd_charm.cluster.members.restore import decide_outcome
 from etcd_charm.cluster.plan import decide
+from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.steps import (
     MEMBERSHIP_STEPS,
     Plan,
@@ -53,15 +56,8 @@ RETRY_S = 10
 """After a step that could not be done now."""
 ELECTION_S = 5
 """An election takes a second or two; related applications are notified after it."""
-MACHINE_S = 60
-"""Juju sends no hook for most of what ends a blocked status: the other unit of a machine is gone, a
-disk is mounted or has room again, and in version 4.0 a wrong option is reset."""
 SILENT_RESETS = ops.JujuVersion("4.0.0")
 """Since then no hook tells that an option was reset, or returned to what it was."""
-GRANT_S = 60
-"""Neither Juju nor an object store reports that access was granted."""
-STANDBY_S = 60
-"""No event announces that a copy is complete, or that the primary is lost."""
 ARCHIVER_S = 75
 """The archiver takes a minute to find the snapshot that an action has taken for it."""
 SOON_S = 1
@@ -81,12 +77,12 @@ class Reconciler:
         self._publisher = Publisher(charm)
         self._monitoring = Monitoring(charm, workload)
         self._clients = ClientAnswers(charm, workload)
-        self._report: status.Report | None = None
-        self._app_report: status.Report | None = None
+        self._report: Report | None = None
+        self._app_report: Report | None = None
+        self._waits: list[Waiting] = []
+        """What the last plan waits for, whether or not the status says so."""
         self._look: tuple[JujuFacts, Facts] | None = None
         self._is_pausing = False
-        self._is_timed = False
-        """Whether the last plan has set a timer, which no later one may replace."""
 
     @property
     def unit(self) -> str:
@@ -103,58 +99,64 @@ class Reconciler:
         Failures that the charm knows become a status, all others a hook error.
         """
         self._clients.is_wake = is_wake
+        self._waits = []
         obstacle = self._try_reconciling()
-        if obstacle is None:
-            return ""
-        self._report = obstacle
-        return obstacle.message
+        if obstacle is not None:
+            self._report = render([obstacle, *(self._report.conditions if self._report else ())])
+        self._schedule()
+        return str(obstacle or "")
+
+    def _schedule(self) -> None:
+        """Set the timer that the waits and conditions of this hook ask for."""
+        reports = [self._report, self._app_report if self._charm.unit.is_leader() else None]
+        conditions = [one for report in reports if report for one in report.conditions]
+        if timer := choose_wake(self._waits, conditions):
+            self.wake(timer.reason, timer.after_s)
 
     def inherit(self, relation_id: int, peer: str) -> None:
         """Record what a departing peer has issued: Juju skips its last changes for a busy unit."""
         bag = self._goal_state.read_leaver(relation_id, UnitName(peer))
         self._publisher.recover_issued(bag.get(bags.ISSUED, ""))
 
-    def _try_reconciling(self) -> status.Report | None:
+    def _try_reconciling(self) -> Condition | None:
+        self._report = None
         try:
             self._report = self._reconcile()
-            if self._clients.needs_wake:
-                self.wake("granting secrets")
         except Retry as obstacle:
-            self._workload.schedule_wake(self._charm.unit.name, RETRY_S, str(obstacle))
-            return status.Report(status.Level.WAITING, str(obstacle))
+            return _describe_retry(obstacle)
         except NeedsOperator as need:
-            return self._await_operator(str(need))
+            return self._await_operator(need.code.report(str(need)))
         except OSError as error:
             if error.errno not in FULL_DISK:
                 raise
-            place = f" ({error.filename})" if error.filename else ""
-            return self._await_operator(
-                f"the machine's disk takes no files: {error.strerror}{place}: make room"
-            )
+            return self._await_operator(describe_full_disk(error))
+        if self._clients.needs_wake:
+            self._waits.append(Waiting("granting secrets", WokenBy.TIMER, SOON_S))
         return None
 
-    def _await_operator(self, reason: str) -> status.Report:
+    def _await_operator(self, obstacle: Condition) -> Condition:
         """Say what keeps this unit from all work, and keep no other member stopped meanwhile.
 
         Its member may serve all the same: peers still learn of its disk, and a leader still archives
         and says how the cluster is.
         """
-        self._workload.schedule_wake(self.unit, MACHINE_S, reason)
         with contextlib.suppress(OSError):
-            self._workload.save_flaw(reason)
+            self._workload.save_flaws([obstacle])
         with contextlib.suppress(Retry, OSError):
             juju = self.read_juju()
-            if juju.restore is not None and not self.withdraw_restore(reason) and juju.is_leader:
+            is_restoring = juju.restore is not None and not self.withdraw_restore(str(obstacle))
+            if is_restoring and juju.is_leader:
                 self._publisher.write_app(decide_outcome(self.observe(juju, None)))
             if juju.cluster_id and juju.has_settings:
                 facts = self.observe(juju, None)
                 self._publisher.show_disk(facts)
                 if facts.restore is None:
                     facts = look_at_bucket(self._charm, self._workload, facts)
-                    self._report_on(facts, decide(facts))
+                    self._report = self._report_on(facts, decide(facts))
+                    self._waits = []  # no step of that plan can run
                     if not facts.is_dying:
                         keep_archiver(self._charm, self._workload, facts)
-        return status.Report(status.Level.BLOCKED, reason)
+        return obstacle
 
     def withdraw_restore(self, reason: str) -> bool:
         """Give up a restore of this unit, unless it has swapped its data; return whether it did.
@@ -172,11 +174,11 @@ class Reconciler:
         self._publisher.withdraw_restore(order, reason)
         return True
 
-    def describe(self) -> status.Report:
+    def describe(self) -> Report:
         """Return the status: of the reconciliation in this hook, or of a look taken now."""
         return self._describe_both()[0]
 
-    def describe_app(self) -> status.Report | None:
+    def describe_app(self) -> Report | None:
         """Return the application's status as its leader sees it; `None` where nothing is known."""
         return self._describe_both()[1]
 
@@ -196,9 +198,9 @@ class Reconciler:
         if self._charm.unit.is_leader():
             self._charm.app.status = ops.BlockedStatus(message)
 
-    def wake(self, reason: str) -> None:
-        """Have a timer run the next hook of this unit as soon as this one has ended."""
-        self._workload.schedule_wake(self.unit, SOON_S, reason)
+    def wake(self, reason: str, after_s: int = SOON_S) -> None:
+        """Have a timer run another hook of this unit, at the latest after so many seconds."""
+        self._workload.schedule_wake(self.unit, after_s, reason)
 
     def wake_peers(self, reason: str) -> None:
         """Give all other units a hook, for a change of the cluster that no databag shows."""
@@ -217,16 +219,14 @@ class Reconciler:
         """Let the status of a hook that changes nothing rest on the look that it took."""
         self._look = (juju, facts)
 
-    def _describe_both(self) -> tuple[status.Report, status.Report | None]:
+    def _describe_both(self) -> tuple[Report, Report | None]:
         if self._report is None:
             self._report = self._look_only()
+            self._schedule()
         return self._report, self._app_report
 
-    def _look_only(self) -> status.Report:
-        """Report for a hook that changes nothing (an action, a teardown).
-
-        What it says has to be corrected by somebody too: a wait by timer is one here as well.
-        """
+    def _look_only(self) -> Report:
+        """Report for a hook that changes nothing (an action, a teardown)."""
         neighbour = self.find_neighbour()
         if neighbour:
             return self._report_neighbour(neighbour)
@@ -236,54 +236,40 @@ class Reconciler:
                 return self._report_problems(juju)
             facts = self._look[1] if self._look else self.observe(juju, None)
         except Retry as obstacle:
-            return status.Report(status.Level.WAITING, str(obstacle))
+            return render([_describe_retry(obstacle)])
         facts = look_at_bucket(self._charm, self._workload, facts)
-        plan = decide(facts)
-        if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
-            waiting = plan.waiting
-            self._workload.schedule_wake(juju.unit, waiting.after_s, waiting.reason)
-        elif facts.archive_note:
-            self._workload.schedule_wake(juju.unit, ARCHIVER_S, facts.archive_note)
-        report, flaw = self._report_on(facts, plan), self._workload.load_flaw()
-        if flaw and report.level is status.Level.ACTIVE:  # only a reconciliation finds it gone
-            return status.Report(status.Level.BLOCKED, flaw)
-        return report
+        if facts.archive_note:
+            self._waits.append(Waiting(facts.archive_note, WokenBy.TIMER, ARCHIVER_S))
+        # Only a reconciliation finds a flaw gone.
+        return self._report_on(facts, decide(facts), self._workload.load_flaws())
 
-    def _report_neighbour(self, neighbour: str) -> status.Report:
+    def _report_neighbour(self, neighbour: str) -> Report:
         """Say it for the application too: a leader that cannot work holds the others up."""
-        self._app_report = status.describe_neighbour(self.unit, neighbour)
+        report = self._app_report = render([status.describe_neighbour(self.unit, neighbour)])
         with contextlib.suppress(Retry):
             if all(state == DYING for state in self._goal_state.read_units().values()):
-                self._app_report = status.NO_UNITS
-        return status.describe_neighbour(self.unit, neighbour)
+                self._app_report = render([status.NO_UNITS])
+        return report
 
-    def _report_problems(self, juju: JujuFacts) -> status.Report:
+    def _report_problems(self, juju: JujuFacts) -> Report:
         """Report wrong options where none is known that was right: nothing is changed meanwhile.
 
         They are said for the application too, because all units have the same.
-
-        Juju 4.0 sends no hook when an option is reset to its default, so a timer looks again.
         """
-        self._workload.schedule_wake(self.unit, MACHINE_S, "an option is wrong")
         effect = status.UNATTENDED if juju.cluster_id else ""
-        self._app_report = status.describe_problems(juju.problems, effect)
+        self._app_report = render([status.describe_problems(juju.problems, effect)])
         return self._app_report
 
-    def _report_on(self, facts: Facts, plan: Plan) -> status.Report:
+    def _report_on(self, facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report:
         facts = replace(facts, client_refusals=self._clients.list_refusals())
-        is_serving = bool(facts.cluster_id)
-        whole, own = status.describe_app(facts, plan), status.describe(facts, plan)
-        if not facts.is_dying:
-            own = status.add_problems(own, facts.problems, is_serving=is_serving)
-        if whole is not None:
-            whole = status.add_problems(whole, facts.problems, is_serving=is_serving)
-        self._app_report = whole
-        return own
+        if plan.waiting is not None:
+            self._waits.append(plan.waiting)
+        self._app_report = status.describe_app(facts, plan)
+        return status.describe(facts, plan, flaws)
 
-    def _reconcile(self) -> status.Report:
+    def _reconcile(self) -> Report:
         neighbour = self.find_neighbour()
         if neighbour:
-            self._workload.schedule_wake(self.unit, MACHINE_S, "another unit has this machine")
             return self._report_neighbour(neighbour)
         self._publisher.recover_issued(self._workload.load_issued())
         juju = self.read_juju()
@@ -294,25 +280,22 @@ class Reconciler:
         self._publisher.open_ports(juju.settings)
         self._workload.occupy(juju.unit)
         program = self._workload.etcd_program.resolve()
-        flaw = self._install(juju)
+        problems = {Code.ENGINE_UNUSABLE: self._install(juju)}
         if program != self._workload.etcd_program.resolve():
             juju = self.read_juju()  # the new one may read more certificates
         wanted = juju.describe_wanted()
         prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
         self._watch_options(juju)
         facts = self.observe(juju, prepared)
-        plan = decide(facts)
-        report = self._carry_out(juju, prepared, facts, plan)
+        facts, plan = self._carry_out(juju, prepared, facts, decide(facts))
         request_bucket(self._charm)
         if prepared is not None:
-            problem = self._tell_agents(juju)
-            flaw = flaw or prepared.flaw or juju.grant_problem or problem
-        self._workload.save_flaw(flaw)
-        if flaw and report.level is status.Level.ACTIVE:
-            if not self._is_timed:
-                self._workload.schedule_wake(juju.unit, MACHINE_S, flaw)
-            return status.Report(status.Level.BLOCKED, flaw)
-        return report
+            problems[Code.STORAGE_UNUSABLE] = prepared.flaw
+            problems[Code.CLIENT_REFUSED] = juju.grant_problem
+            problems[Code.METRICS_UNAVAILABLE] = self._tell_agents(juju)
+        flaws = [code.report(problem) for code, problem in problems.items() if problem]
+        self._workload.save_flaws(flaws)
+        return self._report_on(facts, plan, flaws)
 
     def adopt_options(self, juju: JujuFacts) -> None:
         """Remember the options with which an action is about to write the member's files.
@@ -339,7 +322,7 @@ class Reconciler:
         except NeedsOperator as need:
             version, flaw = self._workload.read_version(engine), str(need)
             if not version:
-                raise
+                raise NeedsOperator(flaw, Code.ENGINE_UNUSABLE) from need
         self._charm.unit.set_workload_version(version)
         return flaw
 
@@ -351,21 +334,22 @@ class Reconciler:
             return str(need)
         return ""
 
-    def _reconcile_dying(self, juju: JujuFacts) -> status.Report:
+    def _reconcile_dying(self, juju: JujuFacts) -> Report:
         facts = self.observe(juju, None)
         if must_take_part(facts):
             if not juju.has_settings:
                 return self._report_problems(juju)
             wanted = juju.describe_wanted()
             prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
-            return self._carry_out(juju, prepared, facts, decide(facts))
+            return self._report_on(*self._carry_out(juju, prepared, facts, decide(facts)))
         plan = decide(facts)
         self._publisher.write_app(plan.app)
         return self._report_on(facts, plan)
 
     def _carry_out(
         self, juju: JujuFacts, prepared: Prepared | None, facts: Facts, plan: Plan
-    ) -> status.Report:
+    ) -> tuple[Facts, Plan]:
+        """Run the steps and publish; return how things are then, and what is still awaited."""
         done, obstacle = self._execute(plan, facts)
         if done or obstacle:
             facts = self.observe(juju, prepared)
@@ -379,8 +363,8 @@ class Reconciler:
         self._workload.save_absences(plan.absent_since_s)
         if outlived := find_outlived(facts):
             self._workload.note_outlived(outlived)
-        if news is not None and juju.is_leader and plan.waiting is None:
-            plan = replace(plan, waiting=news)
+        if news is not None and juju.is_leader:
+            self._waits.append(news)
         if done and plan.waiting is None and not is_publishable(facts.view):
             # The look after the step met an election, whose end no event announces.
             reason = "waiting for an election to end"
@@ -389,20 +373,7 @@ class Reconciler:
             keep_archiver(self._charm, self._workload, facts)
         facts = look_at_bucket(self._charm, self._workload, facts)
         catch_up(self._workload, facts)
-        report = self._report_on(facts, plan)
-        self._is_timed = plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER
-        if plan.waiting is not None and self._is_timed:
-            waiting = plan.waiting
-            self._workload.schedule_wake(juju.unit, waiting.after_s, waiting.reason)
-        elif problem := (
-            facts.snapshot_key_problem or facts.bucket_problem or facts.archive_problem
-        ):
-            self._workload.schedule_wake(juju.unit, GRANT_S, problem)
-        elif facts.view is not None and facts.view.standby is not None:
-            self._workload.schedule_wake(juju.unit, STANDBY_S, "how far the standby is")
-        elif report.level is status.Level.BLOCKED:
-            self._workload.schedule_wake(juju.unit, MACHINE_S, report.message)
-        return report
+        return facts, plan
 
     def _execute(self, plan: Plan, facts: Facts) -> tuple[list[Step], Retry | None]:
         done: list[Step] = []
@@ -500,6 +471,17 @@ class Reconciler:
             has_peers=len(juju.units) > 1,
             certificates=juju.related_certificates,
         )
+
+
+def _describe_retry(obstacle: Retry) -> Condition:
+    return Code.RETRYING.report(str(obstacle), retry_after_s=RETRY_S)
+
+
+def describe_full_disk(error: OSError) -> Condition:
+    """Return what an error of `FULL_DISK` means to an operator."""
+    state = "read-only" if error.errno == errno.EROFS else "full"
+    place = f" ({error.filename})" if error.filename else ""
+    return Code.DISK_FULL.report(f"disk {state}: {error.strerror}{place}", "make room")
 
 
 def make_token() -> str:

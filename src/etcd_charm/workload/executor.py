@@ -63,7 +63,6 @@ from etcd_charm.workload.engines.interface import (
     Archiving,
     Engine,
     Followed,
-    FollowedOptions,
     Maintenance,
     Prepared,
     Proof,
@@ -74,7 +73,6 @@ from etcd_charm.workload.engines.interface import (
     SnapshotStore,
     Supplies,
     Wanted,
-    Workload,
 )
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
@@ -82,6 +80,7 @@ from etcd_charm.workload.machine import charm_metrics, debug_bundle, host, liste
 from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.storage import DATA, DataDirectory
+from etcd_charm.workload.notes import Notes
 from etcd_charm.workload.upkeep import Upkeep
 
 logger = logging.getLogger(__name__)
@@ -97,13 +96,13 @@ def choose_engine(paths: Paths, name: str) -> Engine:
     return EtcdEngine(paths) if name == "etcd" else RaftkvEngine(paths)
 
 
-class LocalWorkload(Workload):
+class LocalWorkload(Notes):
     """An engine under systemd on this machine. What the methods do is said in the interface."""
 
     def __init__(self, paths: Paths) -> None:
+        super().__init__(MemoryFile(paths.memory))
         self._paths = paths
         self.etcd_program = paths.etcd_program
-        self._memory = MemoryFile(paths.memory)
         self._data = DataDirectory(paths, self._memory)
         self._keys = KeyFiles(paths)
         self._wanted: Wanted | None = None
@@ -160,16 +159,8 @@ class LocalWorkload(Workload):
         elif has_changed or not seen.is_file():
             host.write_file(seen, "", mode=0o644)
 
-    def load_options(self) -> FollowedOptions:
-        memory = self._memory.load()
-        return FollowedOptions(memory.options, memory.options_record)
-
     def load_followed(self) -> Followed | None:
         return config_files.read_followed(self._paths)
-
-    def save_options(self, followed: FollowedOptions) -> None:
-        if followed != self.load_options():
-            self._memory.change(options=followed.options, options_record=followed.record)
 
     def install(self, engine: str, supplies: Supplies) -> str:
         host.ensure_system_user(USER, self._paths.var)
@@ -537,30 +528,8 @@ class LocalWorkload(Workload):
         self._data.mark(home, token)
         self._memory.change(founded_token=token)
 
-    def renew_certificates(self) -> None:
-        self._memory.change(renews=True)
-
     def replace_lapsed(self, wanted: Wanted) -> None:
         self._keys.replace_lapsed(wanted, dt.datetime.now(dt.timezone.utc))
-
-    def load_issued(self) -> str:
-        return self._memory.load().issued
-
-    def save_issued(self, issued: str) -> None:
-        self._memory.change(issued=issued)
-
-    def load_flaw(self) -> str:
-        return self._memory.load().flaw
-
-    def save_flaw(self, flaw: str) -> None:
-        if flaw != self.load_flaw():
-            self._memory.note(flaw=flaw)
-
-    def pause(self, *, paused: bool) -> None:
-        self._memory.change(paused=paused)
-
-    def remember_leaving(self) -> None:
-        self._memory.note(has_left=True)
 
     def remove(self, unit: str) -> None:
         self._service.stop()
@@ -585,14 +554,6 @@ class LocalWorkload(Workload):
 
     def note_outlived(self, rebuild_id: str) -> None:
         self._data.note_outlived(self._storage, rebuild_id)
-
-    def load_absences(self) -> tuple[tuple[MemberId, int], ...]:
-        pairs = self._memory.load().absences.items()
-        return tuple(sorted((MemberId(int(member, 16)), since) for member, since in pairs))
-
-    def save_absences(self, absences: tuple[tuple[MemberId, int], ...]) -> None:
-        if absences != self.load_absences():
-            self._memory.note(absences={f"{member:x}": since for member, since in absences})
 
     def schedule_wake(self, unit: str, after_s: int, reason: str) -> None:
         logger.info("next hook of this unit in %d s: %s", after_s, reason)

@@ -258,7 +258,7 @@ def test_a_certificate_that_nobody_could_verify_is_not_shown_and_said(juju, keys
     """The library that providers are made with errs below an intermediate authority."""
     juju.config("csr-authority", {"errs": True})
     juju.run("csr-authority/0", "rotate-ca")
-    words = "no new certificate of the related authority: "
+    words = "waiting for the TLS provider to renew: "
     juju.wait(
         lambda status: all(
             words in unit.workload_status.message and unit.workload_status.current == "active"

@@ -125,7 +125,7 @@ def test_a_disk_that_fills_is_said_before_and_when_it_is_full(juju, writer):
         f"fallocate -l $((free - 8))M {mount}/more",
         unit=UNIT,
     )
-    wait_for_words(juju, "the disk of the data is full", "blocked")
+    wait_for_words(juju, "data disk full", "blocked")
     juju.exec(f"rm {mount}/ballast {mount}/more", unit=UNIT)
     wait_same_member(juju, member)
 
@@ -133,7 +133,7 @@ def test_a_disk_that_fills_is_said_before_and_when_it_is_full(juju, writer):
 def test_the_last_byte_is_taken_and_given_back(juju, writer):
     member = find_member(juju)
     juju.cli("fault", "disk-full", UNIT)
-    wait_for_words(juju, "the disk of the data is full", "blocked")
+    wait_for_words(juju, "data disk full", "blocked")
     writer.wait_acknowledged(WRITES, timeout_s=60)
     juju.cli("fault", "heal", UNIT)
     wait_same_member(juju, member)
@@ -145,6 +145,6 @@ def test_a_read_only_disk_is_said(juju, writer):
         f"systemctl stop raftkvd; mount -o remount,ro {mount}; systemctl start --no-block raftkvd",
         unit=UNIT,
     )
-    wait_for_words(juju, "the disk of the data is read-only: see dmesg", "blocked")
+    wait_for_words(juju, "data disk read-only: see dmesg", "blocked")
     juju.exec(f"mount -o remount,rw {mount}", unit=UNIT)
     wait_same_member(juju, member)

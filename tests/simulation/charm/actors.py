@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from etcd_charm.cluster.conditions import Report
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
     Claim,
@@ -18,7 +19,6 @@ from etcd_charm.cluster.facts import (
     UnitName,
 )
 from etcd_charm.cluster.members.leaving import Farewell
-from etcd_charm.cluster.status import Report
 from etcd_charm.cluster.steps import Plan
 from tests.simulation.charm.cluster_model import Cluster
 

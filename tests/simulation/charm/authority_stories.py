@@ -179,7 +179,7 @@ def mend_authority(model: CertifiedModel) -> None:
         model.configure(NAMES, LAST_NAME)
     elif has_erred:
         for agent in list(model.agents.values()):
-            if "of the related authority" in agent.status.message:
+            if "the TLS provider" in agent.status.message:
                 run_action(model, "rotate-certificates", {}, agent)
 
 

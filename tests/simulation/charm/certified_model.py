@@ -127,7 +127,7 @@ class CertifiedModel(WholeModel):
         if not machine.related_authority and "authority" not in message:
             raise Fault(f"{actor.name} has no related certificate, and does not say so")
         answer = side.authority.find_answer(side.bag)
-        if answer is not None and "certificate of the related authority" in message:
+        if answer is not None and "waiting for the TLS provider" in message:
             key = answer.key or machine.files[machine.paths.server_key.name]
             shown = (answer.certificate + answer.between, key, answer.ca)
             moments = (self.now_s - 1, self.now_s + int(LAST_CALL.total_seconds()))

@@ -9,9 +9,9 @@ from typing import Any
 import ops
 
 from charm import EtcdCharm
+from etcd_charm.cluster.conditions import Report
 from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.cluster.settings import load_settings
-from etcd_charm.cluster.status import Report
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.workload.engines.interface import Wanted
 from etcd_charm.workload.key_files import KeyFiles, read_text

@@ -10,10 +10,10 @@ from functools import partial
 
 import pytest
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.leaving import Farewell, LeaveDecision, decide_leave
 from etcd_charm.cluster.members.restore import GATHER_S
-from etcd_charm.cluster.status import Level
 from tests.simulation.charm.machines import Rules
 from tests.simulation.charm.operator import COMMANDS, Operator
 from tests.simulation.charm.test_convergence import explain, is_converged, settle

@@ -8,9 +8,10 @@ import os
 
 import pytest
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.members.rollout import is_alone
-from etcd_charm.cluster.status import Level, describe
+from etcd_charm.cluster.status import describe
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.world import World
 

@@ -39,8 +39,6 @@ REPEAT_S = 10
 NOTICE_S = 20
 """The unit that leads looks at the options this often: see `templates/watch.sh.j2`."""
 BOOT = ("install", "config_changed", "start")
-BY_PEERS = ("waiting for", "full or read-only")
-"""Waits that another unit's databag ends."""
 
 
 class Fault(AssertionError):  # noqa: N818 - the stories' own word
@@ -404,7 +402,7 @@ class WholeModel(Machines):
                 raise Fault(f"{agent.actor.name}: the hook {name} failed: {error}") from error
             agent.repeat_at_s = self.now_s + REPEAT_S
             if agent.machine.wakes:
-                self._wake(agent, agent.machine.wakes[-1][0])
+                self._wake(agent, min(agent.machine.wakes)[0])
             return
         if name == "stop":
             self._bury(agent, after)
@@ -470,16 +468,14 @@ class WholeModel(Machines):
         agent.status = after.unit_status
         agent.wake_at_s = None
         if agent.machine.wakes:
-            self._wake(agent, agent.machine.wakes[-1][0])
+            self._wake(agent, min(agent.machine.wakes)[0])
         shown = f"{agent.actor.name} shows {agent.status}"
         if not agent.status.message:
             raise Fault(f"{shown}, without a reason")
         # The last cluster counts: a restore may have replaced the one of this unit's data.
         if "or remove the unit" in agent.status.message and not self.clusters[-1].has_quorum():
             raise Fault(f"{shown}, and the cluster has no quorum without it")
-        is_told = any(words in agent.status.message for words in BY_PEERS)
-        is_woken = bool(agent.machine.wakes) or is_told
-        if agent.status.name == "waiting" and not is_woken:
+        if agent.status.name in ("waiting", "blocked") and not agent.machine.wakes:
             raise Fault(f"{shown}, and nobody wakes it")
 
     def _bury(self, agent: Agent, after: testing.State) -> None:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
+from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     Access,
@@ -173,7 +174,7 @@ class FakeEngine:
         self.has_swapped = False
         self.engine = ""
         self.lacks = ""
-        self.flaw = ""
+        self.flaws: tuple[Condition, ...] = ()
         self.is_paused = False
         self.issued = ""
         self.outlived = ""
@@ -465,11 +466,11 @@ class FakeEngine:
     def save_issued(self, issued: str) -> None:
         self.issued = issued
 
-    def load_flaw(self) -> str:
-        return self.flaw
+    def load_flaws(self) -> tuple[Condition, ...]:
+        return self.flaws
 
-    def save_flaw(self, flaw: str) -> None:
-        self.flaw = flaw
+    def save_flaws(self, flaws: Sequence[Condition]) -> None:
+        self.flaws = tuple(flaws)
 
     def pause(self, *, paused: bool) -> None:
         self.is_paused = paused

@@ -5,10 +5,11 @@ import dataclasses
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.conditions import Level, Report
 from etcd_charm.cluster.facts import Facts, Turn, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, Report, describe, describe_app
+from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.cluster.steps import RestartMember, WokenBy
 from tests.unit.etcd_charm.test_decisions import member, view
 from tests.unit.etcd_charm.test_event_matrix import changed

@@ -4,6 +4,7 @@ import dataclasses
 
 import pytest
 
+from etcd_charm.cluster.conditions import Level, Report
 from etcd_charm.cluster.facts import (
     Claim,
     ClusterView,
@@ -21,7 +22,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave, is_removal_known
 from etcd_charm.cluster.members.membership import GHOST_ABSENCE_S, find_ghosts
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, Report, describe, describe_app
+from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.cluster.steps import (
     AddLearner,
     FoundCluster,
@@ -148,7 +149,7 @@ def test_a_member_that_differed_is_rebuilt_once_the_others_are_a_quorum():
 def test_data_of_another_cluster_is_not_adopted_by_a_founder():
     foreign = EngineFacts(data=DataState.FOREIGN)
     plan = decide(facts(engine=foreign, cluster_id=""))
-    assert "storage" in plan.blocked
+    assert "storage" in str(plan.blocked)
     assert not plan.steps
 
 
@@ -218,7 +219,7 @@ def test_a_joiner_with_a_bad_disk_lets_others_go_first(disk):
     plan = decide(known)
     assert not plan.steps
     assert plan.waiting.woken_by is WokenBy.TIMER
-    assert describe(known, plan).message.startswith("the disk of the data is")
+    assert describe(known, plan).message.startswith("data disk")
 
 
 @pytest.mark.parametrize(
@@ -380,7 +381,7 @@ def test_a_member_in_plain_http_that_has_auth_on_restarts_with_tls_or_asks_for_i
     url = f"{scheme}://10.0.0.0:2379"
     plan = decide(facts(1, engine=engine, wanted="c2", view=None, client_url=url))
     assert plan.steps == ((RestartMember("c2"),) if scheme == "https" else ())
-    assert ("set the option tls to true" in plan.blocked) == (scheme == "http")
+    assert ("set the option tls to true" in str(plan.blocked)) == (scheme == "http")
 
 
 def dying(*units: int, **changes) -> Facts:
@@ -462,7 +463,7 @@ def test_farewells_without_data(data, seen, farewell):
 )
 def test_removal_is_advised_only_if_the_cluster_does_without_the_storage(data, seen, is_spare):
     plan = decide(facts(1, 2, view=seen, engine=EngineFacts(data=data)))
-    assert ("remove the unit" in plan.blocked) == is_spare
+    assert ("remove the unit" in str(plan.blocked)) == is_spare
 
 
 def test_a_rebuild_lets_no_unmounted_log_go_before_it_has_a_survivor():
@@ -501,11 +502,11 @@ def test_a_founder_that_is_gone_is_named_only_if_no_other_unit_can_be_a_member()
     """A unit that joins knows nothing of the others in its first hooks, and they may be healthy."""
     gone = Claim(UnitName("etcd/3"), "t")
     alone = facts(claim=gone, cluster_id="", engine=EMPTY)
-    assert "bootstrap-again" in decide(alone).blocked
+    assert "bootstrap-again" in str(decide(alone).blocked)
     units = frozenset(UnitName(f"etcd/{number}") for number in range(3))
     beside = dataclasses.replace(alone, units_known=units, units_alive=units)
     waiting = decide(beside).waiting
     assert waiting.reason == "waiting for etcd/1, etcd/2 to say whether there is a cluster"
     assert waiting.woken_by is WokenBy.TIMER
     new = tuple(PeerUnit(unit, url(1)) for unit in units - {ME})
-    assert "bootstrap-again" in decide(dataclasses.replace(beside, peers=new)).blocked
+    assert "bootstrap-again" in str(decide(dataclasses.replace(beside, peers=new)).blocked)

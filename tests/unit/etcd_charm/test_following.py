@@ -9,17 +9,12 @@ import pytest
 import yaml
 from cryptography.hazmat.primitives import serialization
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import StandbyView
 from etcd_charm.cluster.interfaces.access import GUARDED, OFF, UNKNOWN, decide_access
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Problem
-from etcd_charm.cluster.status import (
-    Level,
-    describe,
-    describe_app,
-    describe_service,
-    describe_standby,
-)
+from etcd_charm.cluster.status import describe, describe_app, describe_service, describe_standby
 from etcd_charm.cluster.steps import Plan, RestartMember, WokenBy
 from etcd_charm.reconcile.relations.bags import Issued, encode_issued
 from etcd_charm.reconcile.relations.following import decode_followed

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import Disk, Facts, MemberId, Turn, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, describe, describe_app
+from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.cluster.steps import RestartMember
 from etcd_charm.workload import cluster_view
 from etcd_charm.workload.backups import restoring, room, snapshots

@@ -90,7 +90,7 @@ def test_a_new_unit_starts_only_an_etcd_that_fits_the_cluster(data, version, fit
     engine = EngineFacts(data=data, is_homeless=True, etcd_version=version)
     plan = decide(facts(1, 2, view=members, engine=engine))
     assert bool(plan.steps) is fits
-    assert fits or "only to 3.5 or 3.6: run juju attach-resource" in plan.blocked
+    assert fits or "only to 3.5 or 3.6: run juju attach-resource" in str(plan.blocked)
 
 
 @pytest.mark.parametrize("is_running", [True, False])

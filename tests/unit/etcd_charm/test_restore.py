@@ -7,6 +7,7 @@ import json
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import (
     Claim,
@@ -20,7 +21,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.members.restore import GATHER_S, describe_step
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, describe
+from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import (
     AppWrites,
     GiveUpRestore,

@@ -6,6 +6,7 @@ import json
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import (
     DataState,
     EngineFacts,
@@ -22,7 +23,7 @@ from etcd_charm.cluster.members.rebuild import (
     find_outlived,
 )
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, describe
+from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, StopForRebuild
 from etcd_charm.reconcile.relations.bags import decode_rebuild, encode_rebuild
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
@@ -80,7 +81,7 @@ def all_new(*, shown: bool, with_member: bool = False):
 
 
 def test_units_that_are_all_new_say_what_to_do():
-    assert "bootstrap-again" in decide(all_new(shown=True)).blocked
+    assert "bootstrap-again" in str(decide(all_new(shown=True)).blocked)
     assert decide(all_new(shown=False)).waiting, "one may have the data"
     assert decide(all_new(shown=True, with_member=True)).waiting
 

@@ -589,7 +589,7 @@ def test_a_refusal_of_the_newest_request_is_said(bench, field):
     state = b.run(b.context.on.relation_changed(told), state)
     assert b.engine.prepared[-1].related_server is None
     assert state.unit_status.message.endswith(
-        "no certificate of the related authority: it refused: no addresses here"
+        "waiting for the TLS provider: it refused: no addresses here"
     )
 
 

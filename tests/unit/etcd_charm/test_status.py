@@ -7,6 +7,7 @@ import tempfile
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import (
     DataState,
     Disk,
@@ -17,7 +18,7 @@ from etcd_charm.cluster.facts import (
     Rotation,
 )
 from etcd_charm.cluster.plan import decide
-from etcd_charm.cluster.status import Level, describe, describe_app, list_notes
+from etcd_charm.cluster.status import describe, describe_app, list_notes
 from etcd_charm.workload import moves
 from etcd_charm.workload.engines import sync_times
 from etcd_charm.workload.executor import LocalWorkload
@@ -33,6 +34,10 @@ __all__ = ["paths"]
 
 GIB = 1 << 30
 FULL = Disk(10 * GIB, 10 << 20)
+
+
+def read_notes(known):
+    return tuple(map(str, list_notes(known)))
 
 
 def healthy(count: int, **engine):
@@ -60,7 +65,7 @@ def test_the_application_says_how_many_it_can_lose(count, text):
 @pytest.mark.parametrize(
     ("disk", "text"),
     [
-        (FULL, "the disk of the data is full: 10 MiB free"),
+        (FULL, "data disk full: 10 MiB free"),
         (Disk(10 * GIB, 9 * GIB, is_read_only=True), "read-only"),
     ],
 )
@@ -190,23 +195,23 @@ def test_a_unit_tells_the_others_while_its_disk_is_full(bench):
 
 def test_a_disk_that_is_nearly_full_is_said_beside_the_health():
     known = healthy(3, disk=Disk(10 * GIB, GIB // 2))
-    assert list_notes(known) == ("disk 95 % full",)
+    assert read_notes(known) == ("disk 95 % full",)
     assert describe(known, decide(known)).message.endswith("3 members, disk 95 % full")
 
 
 def test_a_failed_restore_is_named_until_an_operator_takes_it_out_of_the_status():
     """The machine remembers it for longer: the action cancels the note of the application."""
     known = healthy(3, restore_problem="no room")
-    assert list_notes(dataclasses.replace(known, restore_failure="no room")) == (
+    assert read_notes(dataclasses.replace(known, restore_failure="no room")) == (
         "the last restore failed",
     )
-    assert list_notes(known) == ()
+    assert read_notes(known) == ()
 
 
 def test_a_slow_disk_is_said_with_how_long_its_syncs_take():
-    assert list_notes(healthy(3, disk=Disk(10 * GIB, 9 * GIB, sync_p99_ms=499))) == ()
+    assert read_notes(healthy(3, disk=Disk(10 * GIB, 9 * GIB, sync_p99_ms=499))) == ()
     known = healthy(3, disk=Disk(10 * GIB, 9 * GIB, sync_p99_ms=2048))
-    assert list_notes(known) == ("slow disk: syncs take 2.0 s (p99)",)
+    assert read_notes(known) == ("slow disk: syncs take 2.0 s (p99)",)
 
 
 @pytest.mark.parametrize(
@@ -219,7 +224,7 @@ def test_a_slow_disk_is_said_with_how_long_its_syncs_take():
     ],
 )
 def test_the_end_of_a_certificate_is_said_from_21_days_on(days, notes):
-    assert list_notes(healthy(1, expires_in_days=days)) == notes
+    assert read_notes(healthy(1, expires_in_days=days)) == notes
 
 
 def test_an_alarm_blocks_and_names_the_action():
@@ -251,7 +256,7 @@ def test_a_learner_says_how_far_it_is():
 def test_storage_that_is_not_mounted_is_never_an_empty_member():
     known = facts(engine=EngineFacts(data=DataState.UNMOUNTED))
     plan = decide(known)
-    assert "not mounted" in plan.blocked
+    assert "not mounted" in str(plan.blocked)
     assert plan.steps == ()
 
 
@@ -348,7 +353,7 @@ def test_a_related_certificate_that_serves_on_is_not_said_to_be_missing(paths, m
         paths.server_authority.write_text(authority)
         engine = LocalWorkload(paths).inspect("", None)
         known = facts(engine=engine, authority_problem="it refused: why")
-        assert f"{words} of the related authority: it refused: why" in list_notes(known)
+        assert f"{words} of the related authority: it refused: why" in read_notes(known)
 
 
 def test_a_rotation_says_how_far_it_is_and_when_it_ended():

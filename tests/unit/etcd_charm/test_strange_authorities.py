@@ -137,9 +137,7 @@ def test_without_a_good_one_the_status_names_it(bench, ca):
     bag = {"ca": ca, "etcd_0.server.cert": LEAF.certificate, "etcd_0.server.key": LEAF.key}
     b, state = answer(bench, remote_units_data={0: bag})
     assert b.engine.prepared[-1].related_server is None
-    assert (
-        "no certificate of the related authority: it cannot be read" in state.unit_status.message
-    )
+    assert "waiting for the TLS provider: it cannot be read" in state.unit_status.message
 
 
 GOOD = {
@@ -214,7 +212,7 @@ def end_after(days: int) -> KeyPair:
 def test_a_certificate_that_no_client_takes_is_named(bench, leaf, words):
     bag = {"ca": CA.certificate, "etcd_0.server.cert": leaf.certificate}
     _, state = answer(bench, remote_units_data={0: {**bag, "etcd_0.server.key": leaf.key}})
-    assert f"no certificate of the related authority: {words}" in state.unit_status.message
+    assert f"waiting for the TLS provider: {words}" in state.unit_status.message
 
 
 def test_a_renewal_says_that_an_authority_of_the_legacy_form_is_not_asked(bench):
@@ -276,6 +274,6 @@ def test_a_certificate_with_odd_extensions_is_not_used(bench, extensions, words)
 
 def test_an_authority_that_does_not_answer_is_named(bench):
     _, state = answer(bench)
-    words = "no certificate of the related authority: it has not answered yet"
+    words = "waiting for the TLS provider: it has not answered yet"
     assert state.unit_status.name == "active"
     assert state.unit_status.message.endswith(words)

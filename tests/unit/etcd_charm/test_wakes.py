@@ -16,13 +16,18 @@ class Systemd:
     def __init__(self, fired: int = 0) -> None:
         self.fired = fired
         self.delays: list[str] = []
+        self.timers: list[str] = []
         self.is_listable = True
 
     def run(self, arguments, **_):
         if arguments[:2] == ["systemctl", "list-units"]:
             if not self.is_listable:
                 raise host.ProgramFailed("systemctl: no bus")
-            return "etcd-wake-etcd-0-x.service loaded active running wake\n" * self.fired
+            names = [*self.timers, *["etcd-wake-etcd-0-x.service"] * self.fired]
+            return "".join(f"{name} loaded active running wake\n" for name in names)
+        if arguments[:2] == ["systemctl", "stop"]:
+            self.timers.clear()
+        self.timers += [f"{word[7:]}.timer" for word in arguments if word.startswith("--unit=")]
         self.delays += [word for word in arguments if word.startswith("--on-active=")]
         return ""
 
@@ -50,6 +55,18 @@ def test_a_wake_that_has_fired_keeps_the_next_one_off(
     systemd.fired = fired
     service.schedule_wake("etcd/0", CHARM, 1)
     assert systemd.delays == [f"--on-active={delay}"]
+
+
+def test_the_earliest_deadline_wins(systemd, monkeypatch):
+    now_s = 100.0
+    monkeypatch.setattr(service.time, "monotonic", lambda: now_s)
+    for after_s in (60, 10, 20, 10):
+        service.schedule_wake("etcd/0", CHARM, after_s)
+    assert systemd.delays == ["--on-active=60", "--on-active=10"]
+    assert len(systemd.timers) == 1
+    now_s += 11
+    service.schedule_wake("etcd/0", CHARM, 20)
+    assert systemd.delays[-1] == "--on-active=20", "a timer that has fired wakes nobody again"
 
 
 def test_a_wake_that_is_far_off_stays_so(systemd, monkeypatch):

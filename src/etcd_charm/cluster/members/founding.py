@@ -14,6 +14,7 @@ a member, or this machine's own memory of having founded with that token. Afterw
 directory is a loss to repair by joining, never a reason to found again.
 """
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.facts import Claim, DataState, Facts, UnitName, number_of
 from etcd_charm.cluster.steps import AppWrites, FoundCluster, Plan, Waiting, WokenBy
 
@@ -67,8 +68,10 @@ def decide_founding(facts: Facts) -> Plan:
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, LEAVER_S))
     if claim.unit not in facts.units_known:
         return Plan(
-            blocked=f"{claim.unit} was to found the cluster and is gone: "
-            "restore a snapshot, or run the action bootstrap-again on the leader"
+            blocked=Code.DATA_LOST.report(
+                f"{claim.unit} was to found the cluster and is gone",
+                "restore a snapshot, or run the action bootstrap-again on the leader",
+            )
         )
     reason = f"waiting for {claim.unit} to found the cluster"
     if claim.unit not in facts.units_alive:
@@ -79,8 +82,10 @@ def decide_founding(facts: Facts) -> Plan:
 def _found(facts: Facts, claim: Claim) -> Plan:
     if facts.engine.founded_token == claim.token:
         return Plan(
-            blocked="the data of the founded cluster is missing here: "
-            "restore a snapshot, or run the action bootstrap-again"
+            blocked=Code.DATA_LOST.report(
+                "the data of the founded cluster is missing here",
+                "restore a snapshot, or run the action bootstrap-again",
+            )
         )
     waiting = Waiting("founding the cluster", WokenBy.TIMER, CLAIM_COMMIT_S)
     return Plan(steps=(FoundCluster(claim.token),), waiting=waiting)
@@ -90,7 +95,9 @@ def decide_adoption(facts: Facts) -> Plan:
     """Decide for a unit whose storage came with data while no cluster is known."""
     if facts.claim is not None and facts.claim.unit == facts.unit:
         return Plan(
-            blocked="the storage holds the data of another cluster: "
-            "run the action adopt-data, or attach empty storage"
+            blocked=Code.FOREIGN_DATA.report(
+                "the storage holds the data of another cluster",
+                "run the action adopt-data, or attach empty storage",
+            )
         )
     return decide_founding(facts)

@@ -6,6 +6,7 @@ A unit that finds another learner waits, and is woken when that one's databag sa
 
 from dataclasses import replace
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.facts import (
     ClusterView,
     Facts,
@@ -40,8 +41,8 @@ PROMOTE_SOON_S = 1
 """The promotion is the next change, so it needs the next hook."""
 UNREACHABLE_RETRY_S = 10
 """A cluster that does not answer is usually electing a leader; asking again is cheap."""
-LOCKED = (
-    "the data has auth on, and in plain http the charm cannot log in: set the option tls to true"
+LOCKED = Code.LOCKED_OUT.report(
+    "the data has auth on, and in plain http the charm cannot log in", "set the option tls to true"
 )
 
 
@@ -50,8 +51,10 @@ def decide_join(facts: Facts) -> Plan:
     view = facts.view
     if view is None and _is_nobody_left(facts):
         return Plan(
-            blocked="the data is missing here and no other member is known: "
-            "restore a snapshot, or run the action bootstrap-again"
+            blocked=Code.DATA_LOST.report(
+                "the data is missing here and no other member is known",
+                "restore a snapshot, or run the action bootstrap-again",
+            )
         )
     if view is None or not view.has_quorum:
         return Plan(waiting=Waiting(_say_awaited(facts), WokenBy.TIMER, UNREACHABLE_RETRY_S))
@@ -138,7 +141,7 @@ def _enter(facts: Facts, view: ClusterView) -> Plan:
 
 def _decide_entry(facts: Facts, view: ClusterView) -> Plan:
     if facts.engine.disk.is_bad:  # a learner that cannot start keeps all others from joining
-        reason = "joining once the disk of the data takes files"
+        reason = "joining once the data disk has room"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
     if former := next((one for one in view.members if facts.peer_url in one.peer_urls), None):
         reason = (

@@ -10,6 +10,7 @@ import re
 from dataclasses import replace
 from typing import Final
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.rollout import is_alone
 from etcd_charm.cluster.steps import Plan, StartJoiner, StartMember
@@ -65,4 +66,6 @@ def hold_misfit(facts: Facts, plan: Plan) -> Plan:
     if not is_first and parse_version(engine.etcd_version) < parse_version(view.version):
         return plan
     misfit = find_misfit(view.version, engine.etcd_version, facts.unit.partition("/")[0])
-    return replace(plan, steps=(), waiting=None, blocked=misfit) if misfit else plan
+    if not misfit:
+        return plan
+    return replace(plan, steps=(), waiting=None, blocked=Code.ENGINE_UNUSABLE.report(misfit))

@@ -259,7 +259,7 @@ class CredentialActions:
             return
         rotation = Rotation(secrets.token_hex(4), plane, PHASES[0])
         credentials.begin_rotation(self.context.charm.app, self.context.charm.model, bag, rotation)
-        self.context.workload.schedule_wake(juju.unit, 1, "rotating an authority")
+        self.context.reconciler.wake("rotating an authority")
         event.set_results(
             {
                 "rotation": {"id": rotation.rotation_id, "plane": plane, "state": "started"},

@@ -4,12 +4,14 @@ No action ends the hook in an error, and none waits for other units: what takes 
 recorded for all units, and `juju status` says how far it is.
 """
 
+import json
 import logging
 from collections.abc import Callable
 
 import ops
 
 from etcd_charm.cluster import status
+from etcd_charm.cluster.conditions import Condition, Level
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.plan import decide
 from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
@@ -39,6 +41,7 @@ INDEPENDENT = frozenset(
         "members",
         "remove-member",
         "snapshot",
+        "status-detail",
         "transfer-leadership",
     }
 )
@@ -68,6 +71,7 @@ class Actions:
         credentials = CredentialActions(self.context)
         return {
             "health": self._check_health,
+            "status-detail": self._list_conditions,
             **members.list_work(),
             **snapshots.list_work(),
             **maintenance.list_work(),
@@ -124,9 +128,35 @@ class Actions:
             role = " (learner)" if member.is_learner else ""
             urls = ",".join(member.client_urls) or "no client address yet"
             lines.append(f"member {member.member_id:x} {member.name} is {word}{role}: {urls}")
-        is_healthy = report.level is status.Level.ACTIVE
+        is_healthy = report.level is Level.ACTIVE
         message = report.message.removeprefix("(leader) ")
         lines.append(message)
         event.set_results({"output": "\n".join(lines), "healthy": str(is_healthy).lower()})
         if not is_healthy:
             raise ActionRefused(message)
+
+    def _list_conditions(self, event: ops.ActionEvent) -> None:
+        reconciler = self.context.reconciler
+        reports = {"unit": reconciler.describe()}
+        if self.context.charm.unit.is_leader() and (whole := reconciler.describe_app()):
+            reports["app"] = whole
+        rows = {
+            scope: [_describe_condition(condition) for condition in report.conditions]
+            for scope, report in reports.items()
+        }
+        texts = {scope: "\n".join(map(_format_condition, rows[scope])) for scope in rows}
+        event.set_results({**texts, "json": json.dumps(rows)})
+
+
+def _describe_condition(condition: Condition) -> dict[str, str]:
+    return {
+        "code": str(condition.code),
+        "level": condition.level.value,
+        "message": condition.message,
+        "remedy": condition.remedy or condition.code.advice,
+    }
+
+
+def _format_condition(row: dict[str, str]) -> str:
+    line = f"{row['level']} [{row['code']}] {row['message']}"
+    return f"{line}\n  {row['remedy']}" if row["remedy"] else line

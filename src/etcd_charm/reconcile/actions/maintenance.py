@@ -109,7 +109,7 @@ class MaintenanceActions:
         if replays:
             members.save_applied_index(urls)
         if count:
-            self.context.workload.schedule_wake(facts.unit, ALARM_BACK_S, "an alarm may be back")
+            self.context.reconciler.wake("an alarm may be back", ALARM_BACK_S)
         event.set_results({"count": str(count), "output": f"{count} alarm(s) disarmed"})
 
     def _check_consistency(self, event: ops.ActionEvent) -> None:

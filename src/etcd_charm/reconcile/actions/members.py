@@ -32,7 +32,7 @@ from etcd_charm.reconcile.actions.context import (
     say_parameter,
 )
 from etcd_charm.reconcile.goal_state import MAINTENANCE
-from etcd_charm.reconcile.loop import make_token
+from etcd_charm.reconcile.loop import describe_full_disk, make_token
 from etcd_charm.reconcile.relations import bags
 
 QUORUM_TRIES = 3
@@ -253,9 +253,9 @@ class MemberActions:
                 self.context.workload.stop()
             self.context.workload.pause(paused=True)
         except OSError as error:
-            if was_running:  # no hook starts it while the disk takes no files
+            if was_running:  # no hook starts it while the disk is full
                 self.context.workload.start()
-            return f"the machine's disk takes no files: {error.strerror or error}"
+            return str(describe_full_disk(error))
         return ""
 
     def _find_lost_quorum(self, event: ops.ActionEvent) -> str:
@@ -288,7 +288,7 @@ class MemberActions:
             if facts.rebuild.unit:
                 raise ActionRefused(f"{facts.rebuild.unit} continues alone already")
             bag[bags.REBUILD] = ""
-            self.context.workload.schedule_wake(juju.unit, 1, "the rebuild was cancelled")
+            self.context.reconciler.wake("the rebuild was cancelled")
             event.set_results({"output": "the members start again"})
             return
         if facts.restore is not None or facts.rebuild is not None:
@@ -354,7 +354,7 @@ class MemberActions:
         bag[bags.CLAIM] = bags.encode_claim(Claim(juju.unit, make_token(), juju.settings.engine))
         bag[bags.CLUSTER_ID] = ""
         bag[bags.ACCESS] = UNKNOWN if has_data else ""
-        self.context.workload.schedule_wake(juju.unit, 1, "founding again")
+        self.context.reconciler.wake("founding again")
         text = f"{juju.unit} founds the cluster in its next hook"
         if has_data:
             text = f"{juju.unit} is to found the cluster: run the action adopt-data there to use its data"

@@ -391,7 +391,7 @@ class SnapshotActions:
             with suppress(OSError):  # a full disk keeps what was prepared, until the next restore
                 step = GiveUpRestore(order.restore_id, "it was cancelled")
                 self.context.workload.execute(step, None)
-        self.context.workload.schedule_wake(facts.unit, 1, "the restore was cancelled")
+        self.context.reconciler.wake("the restore was cancelled")
         text = "the members start again on the data that they have"
         if rest is not None:
             text = (

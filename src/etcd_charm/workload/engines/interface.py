@@ -10,6 +10,7 @@ from dataclasses import field
 from pathlib import Path
 from typing import IO, Protocol
 
+from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.facts import (
     Access,
     ClusterView,
@@ -547,10 +548,10 @@ class Workload(OptionsHere, Protocol):
     def save_issued(self, issued: str) -> None:
         """Remember client certificates that Juju forgets if their action is cut short."""
 
-    def load_flaw(self) -> str:
-        """Return what `save_flaw` was given last; empty for nothing."""
+    def load_flaws(self) -> tuple[Condition, ...]:
+        """Return what `save_flaws` was given last."""
 
-    def save_flaw(self, flaw: str) -> None:
+    def save_flaws(self, flaws: Sequence[Condition]) -> None:
         """Remember what blocks this unit, and shows only when it reconciles."""
 
     def pause(self, *, paused: bool) -> None:
@@ -572,7 +573,7 @@ class Workload(OptionsHere, Protocol):
         """Remember since when units of members have been missing."""
 
     def schedule_wake(self, unit: str, after_s: int, reason: str) -> None:
-        """Have this unit run a hook of its own after a while."""
+        """Have this unit run a hook of its own after a while, unless one is due earlier."""
 
     def sleep(self, seconds: float) -> None:
         """Let time pass inside a hook, between two tries."""

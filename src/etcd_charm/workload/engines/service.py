@@ -10,7 +10,6 @@ import json
 import os
 import re
 import time
-import uuid
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -39,6 +38,8 @@ ASK_S = 20
 """Between two looks at the options. A look takes the agent a tenth of a second."""
 WAKE_EVENT = "cluster_wake"
 """Name of the charm's own event that a timer dispatches."""
+_DEADLINE = re.compile(r"-at(\d+)\.timer$")
+"""A timer is named after the moment at which it fires, on the monotonic clock."""
 _GO_FRAME = re.compile(r"\.go:\d+( \+0x[0-9a-f]+)?$")
 _GO_ENDS = ("panic: ", "fatal error: ")
 
@@ -259,22 +260,14 @@ def is_wake() -> bool:
     return os.environ.get("JUJU_DISPATCH_PATH", "").endswith(f"/{WAKE_EVENT}")
 
 
-def count_fired_wakes(unit: str) -> int:
-    """Return how many triggered hooks of a unit wait for its agent, or run."""
+def _list_wakes(unit: str) -> list[str]:
+    """Return a unit's timers, and its triggered hooks that wait for its agent or run."""
+    words = ["list-units", "--plain", "--no-legend", "--state=active,activating"]
     try:
-        listed = host.run_program(
-            [
-                "systemctl",
-                "list-units",
-                "--plain",
-                "--no-legend",
-                "--state=active,activating",
-                f"{name_wake(unit, '*')}.service",
-            ]
-        )
+        listed = host.run_program(["systemctl", *words, name_wake(unit, "*")])
     except host.ProgramFailed:
-        return 0
-    return len(listed.splitlines())
+        return []
+    return [line.split()[0] for line in listed.splitlines() if line.strip()]
 
 
 def cancel_wakes(unit: str) -> None:
@@ -284,22 +277,28 @@ def cancel_wakes(unit: str) -> None:
 
 
 def schedule_wake(unit: str, charm: Path, after_s: int, *, hook_s: float = 0.0) -> None:
-    """Run a hook of this unit after a while, instead of any timer set before.
+    """Run a hook of this unit after a while. There is one timer, and the earliest deadline wins.
 
     An agent runs commands before hooks of relations. On a busy machine, where hooks take longer
     than timers, several alternating triggers would hold up the events of other units for ever. So
     while one that has fired waits for the agent, the next is far off: that one sets it again.
     """
-    cancel_wakes(unit)
-    if count_fired_wakes(unit) > is_wake():
+    wakes = _list_wakes(unit)
+    if sum(name.endswith(".service") for name in wakes) > is_wake():
         after_s = max(after_s, BEHIND_ANOTHER_S, int(BEHIND_HOOKS * hook_s))
+    now_ms = int(time.monotonic() * 1000)
+    due_ms = now_ms + max(1, after_s) * 1000
+    deadlines = (int(found[1]) for name in wakes if (found := _DEADLINE.search(name)))
+    if any(now_ms < deadline_ms <= due_ms for deadline_ms in deadlines):
+        return
+    cancel_wakes(unit)
     host.run_program(
         [
             "systemd-run",
             "--no-block",
             "--collect",
             "--quiet",
-            f"--unit={name_wake(unit, uuid.uuid4().hex[:8])}",
+            f"--unit={name_wake(unit, f'at{due_ms}')}",
             f"--on-active={max(1, after_s)}",
             *list_wake_properties(),
             *list_wake_command(unit, charm),

@@ -94,8 +94,8 @@ class Memory:
     """An operator wants this unit's certificates issued again."""
     issued: str = ""
     """Client certificates that were last issued here, as a databag holds them."""
-    flaw: str = ""
-    """What the last reconciliation could not do on this machine without the operator."""
+    flaws: dict[str, str] = field(default_factory=dict)
+    """What the last reconciliation could not do without the operator, by the name of its code."""
     paused: bool = False
     force_alone: bool = False
     """The next start makes this member the only one of its cluster."""

@@ -1,0 +1,252 @@
+"""Conditions: what the charm has to say, and how several of them become one status line.
+
+`Code` lists every condition. `tools/reference.py` writes the reference page of statuses from it.
+"""
+
+import enum
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from etcdwire.data_classes import frozen
+
+RECHECK_S = 60
+"""Juju sends no hook when most problems end: a disk has room again, a secret is granted."""
+
+
+class Level(enum.Enum):
+    """The statuses that a charm may set, the most severe first."""
+
+    BLOCKED = "blocked"
+    MAINTENANCE = "maintenance"
+    WAITING = "waiting"
+    ACTIVE = "active"
+
+
+class Code(enum.Enum):
+    """Each kind of condition, with its level, its meaning, and what an operator does about it."""
+
+    NO_QUORUM = (
+        Level.BLOCKED,
+        "Fewer than a majority of the members answer. The cluster takes no writes.",
+        "Start the missing machines. If they are lost, run `rebuild-cluster`.",
+    )
+    DATA_LOST = (
+        Level.BLOCKED,
+        "No unit has the cluster's data, or the data does not start.",
+        "Run `restore`, or `bootstrap-again` for an empty cluster.",
+    )
+    WRITES_FAIL = (
+        Level.BLOCKED,
+        "Too few members have room on their disks to commit a write.",
+        "Free space, or attach larger storage.",
+    )
+    DISK_FULL = (
+        Level.BLOCKED,
+        "A disk of this unit is full, read-only or out of inodes.",
+        "Free space, or attach larger storage. For a read-only disk, see `dmesg`.",
+    )
+    ALARM = (
+        Level.BLOCKED,
+        "A member has raised `NOSPACE` or `CORRUPT`. The cluster refuses writes.",
+        "Run `alarm-list`, remove the cause, then run `alarm-disarm`.",
+    )
+    INTERNAL_ERRORS = (
+        Level.BLOCKED,
+        "A member answers requests with internal errors.",
+        "Read its journal. If this began with an upgrade, roll back.",
+    )
+    UPGRADE_FAILED = (
+        Level.BLOCKED,
+        "The new engine failed its checks on one unit, so the upgrade has stopped.",
+        "Roll back with the command in the status, or run `resume-refresh` to try again.",
+    )
+    UPGRADE_PAUSED = (
+        Level.BLOCKED,
+        "The upgrade waits after a unit because of `pause-after-unit-refresh`.",
+        "Check your applications, then run `resume-refresh` or roll back.",
+    )
+    ENGINE_UNUSABLE = (
+        Level.BLOCKED,
+        "The engine cannot be installed, or does not fit the cluster. A running member keeps its own.",
+        "Attach another resource.",
+    )
+    WRONG_OPTION = (
+        Level.BLOCKED,
+        "An option has a value that cannot be used. Members keep their former settings.",
+        "Correct or reset the option.",
+    )
+    STORAGE_MISSING = (
+        Level.BLOCKED,
+        "The storage with this member's data is detached or not mounted.",
+        "Attach or mount it again.",
+    )
+    STORAGE_UNUSABLE = (
+        Level.BLOCKED,
+        "New storage cannot take the data. The member keeps serving from its present disk.",
+        "Attach empty storage that is large enough.",
+    )
+    FOREIGN_DATA = (
+        Level.BLOCKED,
+        "The first unit's storage holds the data of another cluster.",
+        "Run `adopt-data`, or attach empty storage.",
+    )
+    LOCKED_OUT = (
+        Level.BLOCKED,
+        "The data has authentication enabled, and the charm cannot log in without TLS.",
+        "Set `tls=true`.",
+    )
+    CLOCK_WRONG = (
+        Level.BLOCKED,
+        "By this machine's clock, the cluster's certificates are not valid.",
+        "Set the clock.",
+    )
+    MACHINE_TAKEN = (
+        Level.BLOCKED,
+        "Another unit of this charm runs on the same machine.",
+        "Remove this unit, and add one on another machine.",
+    )
+    METRICS_UNAVAILABLE = (
+        Level.BLOCKED,
+        "The charm cannot serve its metrics.",
+        "Free the port, or change `metrics-port`.",
+    )
+    CLIENT_REFUSED = (
+        Level.BLOCKED,
+        "A related application asked for access that cannot be granted.",
+        "Correct that application's request or certificate.",
+    )
+    BACKUP_FAILING = (
+        Level.BLOCKED,
+        "A scheduled snapshot failed, or snapshots do not reach the bucket.",
+        "Correct the bucket, `snapshot-key`, or what the message names.",
+    )
+    CANNOT_FOLLOW = (
+        Level.BLOCKED,
+        "The option `follow` is set, but this cluster takes writes of its own.",
+        "Reset the option.",
+    )
+    REPLACED = (
+        Level.BLOCKED,
+        "A standby has taken over. This cluster takes no writes.",
+        "Remove the application, or let it follow the new primary.",
+    )
+    NEEDS_OPERATOR = (
+        Level.BLOCKED,
+        "The charm could not finish its work on this machine.",
+        "Do what the message says. The charm tries again every minute.",
+    )
+    UPGRADING = (Level.MAINTENANCE, "Members change to a new engine, one at a time.", "")
+    RESTORING = (Level.MAINTENANCE, "A snapshot is being restored.", "")
+    REBUILDING = (Level.MAINTENANCE, "The cluster is being rebuilt from one member.", "")
+    PAUSED = (Level.MAINTENANCE, "The action `pause` has stopped this member.", "Run `resume`.")
+    LEAVING = (Level.MAINTENANCE, "The unit is being removed.", "")
+    DEGRADED = (
+        Level.WAITING,
+        "The cluster serves, but a member is down, cut off or out of disk space.",
+        "Repair or replace that unit before another one fails.",
+    )
+    NO_LEADER = (
+        Level.WAITING,
+        "A majority of the members run, but they have no leader or answer too slowly.",
+        "If it lasts, check disks and network, or raise `election_timeout`.",
+    )
+    JOINING = (Level.WAITING, "The unit is creating or joining the cluster.", "")
+    STARTING = (
+        Level.WAITING,
+        "The member is starting, or fails to start. The message has the engine's reason.",
+        "If it lasts, read the member's journal.",
+    )
+    STANDBY_BEHIND = (
+        Level.WAITING,
+        "A standby is copying its primary, cannot reach it, or is handing over.",
+        "If the primary is lost, run `promote force=true`.",
+    )
+    RETRYING = (Level.WAITING, "Juju, systemd or the cluster did not answer.", "")
+    NO_UNITS = (Level.WAITING, "The application has no units.", "Run `juju add-unit`.")
+    HEALTHY = (Level.ACTIVE, "Every voting member takes part, and there is a leader.", "")
+    STANDBY = (Level.ACTIVE, "The cluster follows a primary and takes no writes.", "")
+    CHANGE_PENDING = (
+        Level.ACTIVE,
+        "A member waits for its turn to join, restart, move or upgrade.",
+        "",
+    )
+    DISK_LOW = (Level.ACTIVE, "The data disk is more than 90 % full.", "Free space.")
+    DISK_SLOW = (Level.ACTIVE, "Log syncs take 0.5 s or more.", "Use a faster disk.")
+    CERTIFICATE_EXPIRING = (
+        Level.ACTIVE,
+        "A certificate ends within `certificate-expiry-warning-days`.",
+        "Run `rotate-certificates` or `rotate-ca`.",
+    )
+    TLS_PENDING = (
+        Level.ACTIVE,
+        "The TLS provider has given no usable certificate yet, or not all units trust it yet.",
+        "If it lasts, see the provider's status.",
+    )
+    CA_ROTATION = (Level.ACTIVE, "A certificate authority is being replaced, or was today.", "")
+    PLAIN_HTTP = (Level.ACTIVE, "Clients connect without TLS.", "Set `tls=true`.")
+    ZONE_UNKNOWN = (Level.ACTIVE, "No unit is in `leader-zone`.", "Correct the option.")
+    CLIENT_PENDING = (Level.ACTIVE, "A related application's request is still incomplete.", "")
+    BACKUP = (Level.ACTIVE, "The age of the last snapshot, or what the bucket still lacks.", "")
+    ARCHIVE_BEHIND = (
+        Level.ACTIVE,
+        "Changes have not reached the bucket for two minutes.",
+        "Check the bucket.",
+    )
+    RESTORE_FAILED = (
+        Level.ACTIVE,
+        "The last restore did not happen. The cluster has its former data.",
+        "Restore again, or clear the note with `restore cancel=true`.",
+    )
+
+    def __init__(self, level: Level, meaning: str, advice: str) -> None:
+        self.level = level
+        self.meaning = meaning
+        self.advice = advice
+
+    def __str__(self) -> str:
+        return self.name.lower().replace("_", "-")
+
+    def report(
+        self, message: str, remedy: str = "", *, retry_after_s: int | None = None
+    ) -> "Condition":
+        """Return a condition of this kind. Unless it is `active`, a timer looks at it again."""
+        if retry_after_s is None:
+            retry_after_s = 0 if self.level is Level.ACTIVE else RECHECK_S
+        return Condition(self, self.level, message, remedy, retry_after_s)
+
+
+@frozen
+class Condition:
+    """One thing that is true of a unit or of the application."""
+
+    code: Code
+    level: Level
+    message: str
+    remedy: str = ""
+    retry_after_s: int = 0
+    """When to look again; 0 for not before something else happens."""
+
+    def __str__(self) -> str:
+        return f"{self.message}: {self.remedy}" if self.remedy else self.message
+
+
+@dataclass(frozen=True)
+class Report:
+    """One status line, and all conditions behind it."""
+
+    level: Level
+    message: str
+    conditions: tuple[Condition, ...] = field(default=(), compare=False)
+
+    @property
+    def codes(self) -> frozenset[Code]:
+        """The kinds of its conditions."""
+        return frozenset(condition.code for condition in self.conditions)
+
+
+def render(conditions: Iterable[Condition]) -> Report:
+    """Return the status line: every problem, the most severe first; without one, every note."""
+    ordered = tuple(sorted(conditions, key=lambda one: list(Level).index(one.level)))
+    problems = [one for one in ordered if one.level is not Level.ACTIVE]
+    texts = dict.fromkeys(map(str, problems or ordered))
+    return Report(ordered[0].level, ("; " if problems else ", ").join(texts), ordered)

@@ -1,0 +1,16 @@
+"""The reference page of statuses, from the charm's conditions."""
+
+from reference_markdown import render_table
+
+from etcd_charm.cluster.conditions import Code, Level
+
+
+def render() -> dict[str, str]:
+    """Return a table of the conditions for each level."""
+    parts = []
+    for level in Level:
+        codes = [code for code in Code if code.level is level]
+        rows = [(f"`{code}`", code.meaning, code.advice or "Nothing.") for code in codes]
+        table = render_table(("Code", "Meaning", "What to do"), rows)
+        parts.append(f"## {level.value.capitalize()}\n\n{table}")
+    return {"statuses": "\n\n".join(parts)}
