@@ -2,7 +2,7 @@ health:
   description: |
     Report the health of each member.
     Results: `output`, with one line per member and the status message, and `healthy`. Fails if the
-    cluster is not healthy.
+    cluster is not healthy, or a member answers test requests with an internal error.
   additionalProperties: false
 generate-client-certificates:
   description: |
@@ -180,14 +180,14 @@ verify-snapshot:
   additionalProperties: false
 status-detail:
   description: |
-    List every condition behind the status, with its code and its remedy.
-    The status line has room for problems only, and Juju shortens it. Results: `unit`, on the leader also
+    List every condition behind the status.
+    Each has a code, a level, a message and a remedy. Results: `unit`, on the leader also
     `app`, and both as `json`.
   additionalProperties: false
 members:
   description: |
     List the members of the cluster.
-    Results: `output`, with role, state and addresses, `cluster-id`, and `members` as JSON.
+    Results: `output`, with role, state, addresses and version, `cluster-id`, and `members` as JSON.
   additionalProperties: false
 remove-member:
   description: |
@@ -292,6 +292,24 @@ debug:
     Write a support bundle.
     It is written to the home of the user `ubuntu`: status, members, settings, the engine's
     configuration and log, disks and addresses; no keys and no values. Results: `path`, `copy.cmd`.
+  additionalProperties: false
+pre-refresh-check:
+  description: |
+    Check that the cluster is ready for an upgrade.
+    Run it on the leader. It fails while a member is unhealthy or another change is under way, and changes
+    nothing. Results: `result`, and the `rollback` command to keep at hand.
+  additionalProperties: false
+resume-refresh:
+  description: |
+    Continue a paused upgrade, or retry a failed one.
+    Run it on the leader.
+  params:
+    check-health-of-refreshed-units:
+      type: boolean
+      default: true
+      description: |
+        With false, the rest of this upgrade runs without testing the new engine, and also without a
+        quorum. That can take the cluster down.
   additionalProperties: false
 rebuild-cluster:
   description: |

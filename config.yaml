@@ -136,6 +136,12 @@ options:
       Port on loopback only where each unit shows its engine's metrics in plain http; 0 for none.
       With `cos-agent` related, the next port shows the charm's own. A port that another option has
       is skipped.
+  pause-after-unit-refresh:
+    type: string
+    default: none
+    description: |
+      When an upgrade of the engine waits for the action `resume-refresh`: after the `first` unit, after
+      `all` units, or after `none`. An upgrade that fails its checks always stops.
   auth-enabled:
     type: boolean
     default: true

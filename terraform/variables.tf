@@ -96,6 +96,7 @@ variable "config" {
       "memory-limit",
       "metrics-port",
       "network-profile",
+      "pause-after-unit-refresh",
       "port",
       "quota",
       "snapshot-key",

@@ -33,6 +33,7 @@ def make_facts(**changes: Any) -> Facts:
         "authority_problem": "",
         "snapshot_key_problem": "",
         "round_trip_ms": 0,
+        "refresh": None,
         "turn": None,
         "turn_done": 0,
         "peers": (),

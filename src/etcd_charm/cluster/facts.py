@@ -189,6 +189,46 @@ class Turn:
 
 
 @frozen
+class Upgrade:
+    """The engine that a machine starts, and the one that it is to start.
+
+    A build has the same name on every machine.
+    """
+
+    current: str = ""
+    current_version: str = ""
+    staged: str = ""
+    staged_version: str = ""
+    is_on_trial: bool = False
+    """A hook has started the staged build, and was cut short before its verdict."""
+    failure: str = ""
+    """Why the staged build has failed here."""
+    attempt: int = 0
+    """In which attempt it did: see `Refresh`."""
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the staged build is not known to work here yet."""
+        return self.staged != self.current or self.is_on_trial
+
+
+@frozen
+class Refresh:
+    """The rollout of a build, as the Juju leader records it."""
+
+    build: str
+    unit: UnitName = UnitName("")
+    """The unit that upgrades next, or did last."""
+    begun: int = 0
+    """How many units have been let upgrade."""
+    resumed: int = 0
+    """That number when an operator last ended a pause."""
+    attempt: int = 0
+    """Grows when an operator asks for another try. Earlier failures then count no more."""
+    skips_checks: bool = False
+
+
+@frozen
 class PeerUnit:
     """Another unit of this application, as its databag shows it."""
 
@@ -218,6 +258,12 @@ class PeerUnit:
     """Whether the disk of its data takes no more: it is full, or read-only."""
     has_not_started: bool = False
     """Its member tries to start with the present files, and has not come to answer."""
+    is_crashing: bool = False
+    """See `EngineFacts`."""
+    internal_error: str = ""
+    """See `EngineFacts`."""
+    upgrade: Upgrade = Upgrade()
+    """Empty for a unit of an earlier charm."""
     has_unlisted_data: bool = False
     """It has data of the cluster that came with its storage, and no id of a member to show yet."""
     reached: frozenset[str] = frozenset()
@@ -277,6 +323,13 @@ class EngineFacts:
     is_running: bool = False
     is_ready: bool = True
     """Whether it has served since it was started; without a quorum it cannot begin to."""
+    is_crashing: bool = False
+    """It ends again and again before it is ready."""
+    is_stuck: bool = False
+    """Its process has run for a minute, and is still not ready."""
+    internal_error: str = ""
+    """The request that it answers with an internal error, and that error."""
+    upgrade: Upgrade = Upgrade()
     no_quorum_since_s: int = 0
     """Since when every look of this unit has found no quorum, after the member's last start; else 0."""
     start_progress: str = ""
@@ -288,7 +341,7 @@ class EngineFacts:
     client_url: str = ""
     """Where the running engine listens: the options may have changed since it was started."""
     etcd_version: str = ""
-    """Of the etcd that starts next; empty for raftkv, whose versions all work together."""
+    """Of the etcd that would start or restart next; empty for raftkv, whose versions all mix."""
     has_former_copy: bool = False
     """The data was moved to other storage, and the copy from before is still there."""
     is_homeless: bool = False
@@ -495,6 +548,7 @@ class ModelFacts:
     """Why the option snapshot-key is of no use. Empty but for the leader."""
     round_trip_ms: int
     """The slowest round trip between two members, as recorded for all."""
+    refresh: Refresh | None
     turn: Turn | None
     """The last turn that was granted, in use or given back."""
     turn_done: int
@@ -536,7 +590,7 @@ class Facts(ModelFacts):
     """Who has not said yet which bucket it is."""
     engine: EngineFacts = field(default_factory=EngineFacts)
     wanted: str = ""
-    """Fingerprint of the configuration that the files on disk describe now."""
+    """Fingerprint of the configuration that the next restart brings."""
     view: ClusterView | None = None
     reached: frozenset[str] = frozenset()
     """What this unit has just reached: see `PeerUnit.reached`."""
@@ -568,6 +622,13 @@ class Facts(ModelFacts):
         units = {peer.unit for peer in self.peers if peer.has_bad_disk} & self.units_alive
         own = {self.unit} if self.engine.disk.is_bad else set()
         return tuple(sorted(units | own, key=number_of))
+
+    @property
+    def internal_errors(self) -> dict[UnitName, str]:
+        """The units whose members answer with internal errors, and what fails."""
+        errors = {peer.unit: peer.internal_error for peer in self.peers}
+        errors[self.unit] = self.engine.internal_error
+        return {unit: errors[unit] for unit in sorted(self.units_alive) if errors.get(unit)}
 
     def list_full_after_leaving(self, member: MemberView) -> tuple[str, ...]:
         """Return the members without room, if their lack would stop writes once this one has left.

@@ -10,7 +10,7 @@
 from dataclasses import replace
 
 from etcd_charm.cluster.conditions import Code, Condition
-from etcd_charm.cluster.facts import DataState, Facts
+from etcd_charm.cluster.facts import DataState, Facts, Refresh
 from etcd_charm.cluster.interfaces.access import (
     UNKNOWN,
     AccessDecision,
@@ -18,7 +18,7 @@ from etcd_charm.cluster.interfaces.access import (
     decide_access,
 )
 from etcd_charm.cluster.interfaces.rotation import await_phase, decide_rotation
-from etcd_charm.cluster.members import rebuild, restore
+from etcd_charm.cluster.members import rebuild, refresh, restore
 from etcd_charm.cluster.members.founding import decide_adoption, decide_claim, decide_founding
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.membership import (
@@ -88,7 +88,7 @@ def decide(facts: Facts) -> Plan:
     rebuilding = decide_rebuild(facts)
     if rebuilding is not None:
         return replace(rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.turn_done)
-    plan = hold_misfit(facts, _decide_engine(facts))
+    plan = _decide_first_build(facts) or hold_misfit(facts, _decide_engine(facts))
     plan = _add_restart(facts, plan)
     plan = _add_chores(facts, plan)
     plan, access = _add_access(facts, plan)
@@ -99,7 +99,30 @@ def decide(facts: Facts) -> Plan:
     if app.turn is not None and app.turn.unit == facts.unit:
         waiting = Waiting("its own turn to restart is next", WokenBy.TIMER, TURN_COMMIT_S)
         return replace(plan, app=app, waiting=waiting)
+    if isinstance(app.refresh, Refresh) and app.refresh.unit == facts.unit:
+        waiting = Waiting("its own upgrade is next", WokenBy.TIMER, TURN_COMMIT_S)
+        return replace(plan, app=app, waiting=waiting)
     return replace(plan, app=app)
+
+
+def _decide_first_build(facts: Facts) -> Plan | None:
+    """Choose the engine before a unit takes up data: the staged one, and none that is known to fail."""
+    engine = facts.engine
+    if engine.is_running or not engine.is_homeless:
+        return None
+    failures = refresh.list_failures(facts)
+    if engine.upgrade.is_pending and not failures:
+        waiting = Waiting("changing to the new engine", WokenBy.TIMER, TURN_COMMIT_S)
+        return Plan(steps=(refresh.make_upgrade(facts),), waiting=waiting)
+    last = refresh.find_refresh(facts).unit
+    if last in facts.silent_units:
+        return Plan(
+            waiting=Waiting(f"waiting for {last} to say how its upgrade went", WokenBy.PEER)
+        )
+    if failures and not engine.upgrade.is_pending:
+        reason = f"joining once the failed upgrade of {', '.join(failures)} is resolved"
+        return Plan(waiting=Waiting(reason, WokenBy.PEER))
+    return None
 
 
 def _describe_unusable(facts: Facts) -> Condition:
@@ -266,6 +289,7 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
         cluster_id=record,
         leader=leader,
         rotation=decide_rotation(facts).rotation,
+        refresh=refresh.decide_refresh(facts),
         round_trip_ms=decide_record(facts),
         revision=restore.decide_revision(facts),
     )

@@ -95,6 +95,8 @@ class Settings:
     """Above it the system takes memory back from the engine; 0 for no limit."""
     metrics_port: int = 2381
     """The first of two ports, by default etcd's conventional one; 0 for none."""
+    refresh_pause: str = "none"
+    """After which units an upgrade waits for the operator: `none`, `first` or `all`."""
 
     @property
     def metrics_ports(self) -> tuple[int, int]:
@@ -276,6 +278,7 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("archive_age_s", "archive-age", _whole(0, 3600)),
     ("memory_limit_bytes", "memory-limit", _size_or_none(MEMORY_LIMIT_MIN)),
     ("metrics_port", "metrics-port", _whole(0, METRICS_PORT_MAX)),
+    ("refresh_pause", "pause-after-unit-refresh", _one_of("none", "first", "all")),
 )
 """A field of `Settings`, its option, and how that is read."""
 

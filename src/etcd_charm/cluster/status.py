@@ -23,6 +23,7 @@ from etcd_charm.cluster.facts import (
 )
 from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
+from etcd_charm.cluster.members import refresh
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
 from etcd_charm.cluster.members.rebuild import has_failed
@@ -90,7 +91,8 @@ def describe(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Repor
     """Return the status of a unit. ``flaws``: what the hook could not do on this machine."""
     if facts.is_dying:
         return render([LEAVING])
-    return render([*_add_problems(facts, _list_service(facts, plan)), *flaws])
+    found = _add_problems(facts, _list_service(facts, plan))
+    return render([*found, *refresh.list_unit_conditions(facts), *flaws])
 
 
 def describe_service(facts: Facts, plan: Plan) -> Report:
@@ -198,6 +200,9 @@ def describe_absent(members: Sequence[MemberView]) -> str:
 def _list_health(facts: Facts, view: ClusterView) -> list[Condition]:
     """Return what is wrong with the cluster as a whole: the same from every unit."""
     found = list(_list_troubles(view)) if view.has_quorum else [_describe_no_quorum(view)]
+    for unit, error in facts.internal_errors.items():
+        text = f"{name_member(unit)} answers with internal errors ({error})"
+        found.append(Code.INTERNAL_ERRORS.report(text, f"see the journal of {unit}"))
     if not facts.bad_disks:
         return found
     names, members = ", ".join(facts.bad_disks), set(map(name_member, facts.bad_disks))
@@ -335,14 +340,14 @@ def _knows_no_member(facts: Facts) -> bool:
 
 
 def _list_former(facts: Facts, plan: Plan) -> list[UnitName]:
-    """Return the units whose members still run with former settings, or the former engine."""
+    """Return the units whose members wait for their turn to restart."""
     waiting = {peer.unit for peer in facts.peers if peer.restart_wanted} & facts.units_alive
     own = {facts.unit} if plan.restart_wanted else set()
     found: list[UnitName] = sorted(waiting | own, key=number_of)
     return found
 
 
-def describe_app(facts: Facts, plan: Plan) -> Report | None:
+def describe_app(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report | None:
     """Return the status of the application as its leader sees it; `None` where it cannot know."""
     if facts.is_dying and not facts.units_alive:
         found = [NO_UNITS]
@@ -351,7 +356,12 @@ def describe_app(facts: Facts, plan: Plan) -> Report | None:
     elif facts.rebuild is not None:
         found = [Code.REBUILDING.report("rebuilding from the freshest survivor")]
     elif found := _list_cluster(facts, plan):
-        found += [*_list_clients(facts), *_list_backups(facts)]
+        found += [
+            *refresh.list_app_conditions(facts),
+            *_list_clients(facts),
+            *_list_backups(facts),
+        ]
+        found += [one for one in flaws if one.code is Code.ENGINE_UNUSABLE]  # all units have it
         if facts.restore_failure:  # said at any level: it may be why the cluster is unwell
             text = f"the last restore did not happen: {facts.restore_failure}"
             found.append(replace(Code.RESTORE_FAILED.report(text), level=render(found).level))

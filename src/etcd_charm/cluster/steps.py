@@ -3,7 +3,7 @@
 import enum
 
 from etcd_charm.cluster.conditions import Condition
-from etcd_charm.cluster.facts import Access, Claim, MemberId, Rebuild, Rotation, Turn
+from etcd_charm.cluster.facts import Access, Claim, MemberId, Rebuild, Refresh, Rotation, Turn
 from etcdwire.data_classes import frozen
 
 
@@ -33,9 +33,20 @@ class StartMember:
 
 @frozen
 class RestartMember:
-    """Restart the running engine with the configuration on disk, handing leadership over first."""
+    """Restart the running engine with the wanted configuration, handing leadership over first."""
 
     wanted: str
+
+
+@frozen
+class UpgradeMember:
+    """Test the staged engine and change to it; if it fails, keep the present one and note why."""
+
+    attempt: int
+    is_checked: bool
+    """Test it on a scratch directory first."""
+    must_serve: bool
+    """Check it through the client port too, which needs a quorum."""
 
 
 @frozen
@@ -133,6 +144,7 @@ Step = (
     | StartJoiner
     | StartMember
     | RestartMember
+    | UpgradeMember
     | StopMember
     | Promote
     | HandOver
@@ -192,6 +204,8 @@ class AppWrites:
     """A rebuild that ends after its survivor was started alone."""
     rotation: Rotation | str | None = None
     """The next phase of a rotation; an empty text ends it."""
+    refresh: Refresh | str | None = None
+    """How far the rollout of an engine is; an empty text ends it."""
     access: str | None = None
     """Recorded only if the step about access succeeds."""
     round_trip_ms: int | None = None

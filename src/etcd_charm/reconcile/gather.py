@@ -244,7 +244,6 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     related, ca, flaw = _read_related(charm, addresses.client, chosen.reader)
     revoking = credentials.list_revoking(bag or {})
     issued, revoked = credentials.read_issued(charm, relation, revoking)
-    grants = bags.decode_grants(bag.get(bags.CLIENTS, "") if bag else "")
     units, peers, leavers = _read_units(charm, goal_state)
     return JujuFacts(
         unit=UnitName(charm.unit.name),
@@ -274,11 +273,12 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         revoked=revoked,
         revoked_ended=credentials.list_revoked_ended(charm, relation, revoking),
         revoking=revoking,
-        grants=grants,
-        readable_grants=tuple(g for g in grants if not chosen.reader.find_misfit(g.certificate)),
+        grants=chosen.grants,
+        readable_grants=chosen.list_readable_grants(),
         clients_gone=bags.decode_names(bag.get(bags.CLIENTS_GONE, "") if bag else ""),
         client_requests=read_requests(charm.model, chosen.reader),
         client_trust=frozenset(own.get(bags.CLIENT_TRUST, "").split()),
+        refresh=bags.decode_refresh(bag) if bag else None,
         turn=bags.decode_turn(bag) if bag else None,
         turn_done=_read_number(own, bags.TURN_DONE),
         round_trip_ms=_read_number(bag, bags.ROUND_TRIP),
@@ -332,6 +332,10 @@ class _Options:
     followed: Followed | None
     problems: tuple[Problem, ...]
     is_usable: bool
+    grants: tuple[ClientGrant, ...]
+
+    def list_readable_grants(self) -> tuple[ClientGrant, ...]:
+        return tuple(one for one in self.grants if not self.reader.find_misfit(one.certificate))
 
 
 def _choose_options(
@@ -374,9 +378,12 @@ def _read_options(
     problems += flaws
     if not problems:
         problems = machine.find_flaws(charm.unit.name, settings, addresses)
-    granted = "".join(one.certificate for one in bags.decode_grants(bag.get(bags.CLIENTS, "")))
+    grants = bags.decode_grants(bag.get(bags.CLIENTS, ""))
+    granted = "".join(one.certificate for one in grants)
     reader = Reader(settings.engine, machine.etcd_program, granted)
-    return _Options(dict(options), settings, reader, followed, problems, is_usable=not problems)
+    return _Options(
+        dict(options), settings, reader, followed, problems, is_usable=not problems, grants=grants
+    )
 
 
 def _read_units(

@@ -31,6 +31,7 @@ from etcd_charm.cluster.steps import (
     Plan,
     Step,
     StopForRebuild,
+    UpgradeMember,
     Waiting,
     WokenBy,
 )
@@ -264,7 +265,7 @@ class Reconciler:
         facts = replace(facts, client_refusals=self._clients.list_refusals())
         if plan.waiting is not None:
             self._waits.append(plan.waiting)
-        self._app_report = status.describe_app(facts, plan)
+        self._app_report = status.describe_app(facts, plan, flaws)
         return status.describe(facts, plan, flaws)
 
     def _reconcile(self) -> Report:
@@ -286,8 +287,10 @@ class Reconciler:
         wanted = juju.describe_wanted()
         prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
         self._watch_options(juju)
+        self._workload.check_requests()
         facts = self.observe(juju, prepared)
         facts, plan = self._carry_out(juju, prepared, facts, decide(facts))
+        self._charm.unit.set_workload_version(self._workload.read_version(juju.settings.engine))
         request_bucket(self._charm)
         if prepared is not None:
             problems[Code.STORAGE_UNUSABLE] = prepared.flaw
@@ -311,20 +314,19 @@ class Reconciler:
         self._workload.watch_options(is_wanted=is_wanted, has_changed=has_changed)
 
     def _install(self, juju: JujuFacts) -> str:
-        """Install the engine; return what is wrong with a new one while the present one does.
+        """Stage the engine; return what is wrong with a new one while the present one does.
 
         Raises:
             NeedsOperator: there is none.
         """
-        engine, flaw = juju.settings.engine, ""
+        engine = juju.settings.engine
         try:
-            version = self._workload.install(engine, self._fetch_supplies(juju))
+            self._workload.install(engine, self._fetch_supplies(juju))
         except NeedsOperator as need:
-            version, flaw = self._workload.read_version(engine), str(need)
-            if not version:
-                raise NeedsOperator(flaw, Code.ENGINE_UNUSABLE) from need
-        self._charm.unit.set_workload_version(version)
-        return flaw
+            if not self._workload.read_version(engine):
+                raise NeedsOperator(str(need), Code.ENGINE_UNUSABLE) from need
+            return str(need)
+        return ""
 
     def _tell_agents(self, juju: JujuFacts) -> str:
         """Show metrics; return what is in their way, which keeps no hook from its work."""
@@ -382,6 +384,8 @@ class Reconciler:
             if isinstance(step, StopForRebuild):
                 revision = self._workload.read_revision([facts.serving_url])
                 show_revision(self._charm, step.rebuild_id, revision)
+            if isinstance(step, UpgradeMember):
+                self.show(f"testing the engine {facts.engine.upgrade.staged_version}")
             try:
                 self._workload.execute(step, facts.view)
             except Retry as obstacle:

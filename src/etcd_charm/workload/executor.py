@@ -49,14 +49,14 @@ from etcd_charm.cluster.steps import (
     StopMember,
     SwapRestored,
     UpdateMember,
+    UpgradeMember,
 )
-from etcd_charm.workload import cluster_view, moves
+from etcd_charm.workload import cluster_view, internal_errors, moves, trial
 from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.archives import service as archiving
 from etcd_charm.workload.backups import restoring, schedule, snapshots, v2_keys
-from etcd_charm.workload.engines import config_files, service, sync_times
+from etcd_charm.workload.engines import builds, config_files, service, sync_times
 from etcd_charm.workload.engines.etcd import EtcdEngine
-from etcd_charm.workload.engines.install import is_complete
 from etcd_charm.workload.engines.interface import (
     Addresses,
     ArchiveReport,
@@ -165,14 +165,13 @@ class LocalWorkload(Notes):
     def install(self, engine: str, supplies: Supplies) -> str:
         host.ensure_system_user(USER, self._paths.var)
         host.ensure_directory(self._paths.var, mode=0o755)
-        version = choose_engine(self._paths, engine).install(supplies)
+        version = trial.stage(choose_engine(self._paths, engine), supplies, self._memory)
         if self._memory.load().engine != engine:
             self._memory.change(engine=engine)
         return version
 
     def read_version(self, engine: str) -> str:
-        mark = choose_engine(self._paths, engine).mark
-        return str(json.loads(mark.read_text())["version"]) if is_complete(mark.parent) else ""
+        return builds.read_version(choose_engine(self._paths, engine).builds.current)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         wanted = replace(wanted, addresses=moves.add_former(self._memory.load(), wanted.addresses))
@@ -195,58 +194,32 @@ class LocalWorkload(Notes):
         trusted = "" if engine.rereads_authorities else self._keys.hash_authorities()
         text = steady.config + steady.unit_file + trusted + engine.identify()
         self._fingerprint = hashlib.sha256(text.encode()).hexdigest()[:FINGERPRINT_CHARS]
-        self._write_for_next_start()
+        if self._memory.load().started_with in ("", self._fingerprint):
+            self._write_config()
+        else:  # the member keeps its files until its restart
+            config_files.write_scripts(self._paths, self._render(engine))
         # A member that merely starts again has not moved its data.
         followed = f"{self._fingerprint}-moved" if self._target else self._fingerprint
+        followed += "-libraries" if self._service.has_outdated_libraries() else ""
         return Prepared(
             followed, server_authority, requests, served=wanted.addresses.served, flaw=flaw
         )
 
-    def _write_for_next_start(self) -> None:
-        """Write the engine's files, and notice a member that follows options which were taken back.
-
-        While it waits for its turn, systemd may start it with the new files, and gives it a higher
-        memory limit at once. It then needs a restart although the files are what they were.
-        """
-        memory = self._memory.load()
-        is_outdated = memory.started_with not in ("", self._fingerprint)
-        if is_outdated and not memory.outdated_run:
-            self._memory.change(outdated_run=self._service.read_run())
-        self._write_config()
-        if memory.outdated_run and not is_outdated:
-            has_limit = self._find_kept_limit() in (
-                None,
-                self._desired.settings.memory_limit_bytes,
-            )
-            is_same = has_limit and self._service.read_run() == memory.outdated_run
-            self._memory.change(
-                outdated_run="", started_with=memory.started_with if is_same else ""
-            )
-
-    def _find_kept_limit(self) -> int | None:
-        unit_file = self._paths.find_unit_file(self._engine.service)
-        return config_files.find_kept_limit(unit_file, self._desired.settings.memory_limit_bytes)
-
-    def _write_config(self, *, is_starting: bool = False) -> None:
-        memory = self._memory.load()
+    def _render(self, engine: Engine) -> config_files.Rendered:
+        memory, home = self._memory.load(), self._data.choose_home(self._storage)
         former = moves.find_former(memory, self._desired)
-        home = self._data.choose_home(self._storage)
-        engine = self._engine
-        kept = None if is_starting else self._find_kept_limit()
-        mode = config_files.StartMode(memory.first_start, former, memory.force_alone, kept)
-        files = config_files.render_files(self._paths, engine, self._desired, home, mode)
-        host.write_file(self._paths.config, files.config, mode=0o640, group=USER)
-        host.write_file(self._paths.environment, files.environment, mode=0o600)
-        host.write_file(self._paths.wake, files.wake, mode=0o755)
-        if files.audit_rotation:
-            host.write_file(self._paths.audit_rotation, files.audit_rotation, mode=0o644)
-        else:
-            self._paths.audit_rotation.unlink(missing_ok=True)
-        texts = {engine.service: files.unit_file, service.WATCH: files.watch_unit}
-        units = {self._paths.find_unit_file(name): (text, 0o644) for name, text in texts.items()}
-        service.keep_files(self._paths, "engine", units, service.reload_units)
-        script = {self._paths.watch: (files.watch, 0o755)}
-        service.keep_files(self._paths, service.WATCH, script, service.renew_watch)
+        mode = config_files.StartMode(memory.first_start, former, memory.force_alone)
+        return config_files.render_files(self._paths, engine, self._desired, home, mode)
+
+    def _write_config(self) -> None:
+        files = self._render(self._engine)
+        config_files.write_service(self._paths, self._engine, files)
+        config_files.write_scripts(self._paths, files)
+
+    def _write_for_start(self) -> None:
+        """Write the files of a start that this hook orders, with the current engine."""
+        trial.end(self._machine)
+        self._write_config()
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         memory = self._memory.load()
@@ -254,16 +227,22 @@ class LocalWorkload(Notes):
         is_ready = is_running and self._service.is_ready()
         if is_ready and self._wanted is not None:
             self._forget_start_mode()  # the hook that started it may not have seen it serve
-        report = restoring.read_report(memory)
+        start = self._service.judge_start() if is_running and not is_ready else None
+        report, upgrade = restoring.read_report(memory), trial.read_upgrade(self._machine)
+        version = upgrade.staged_version if is_running else upgrade.current_version
         return EngineFacts(
             is_running=is_running,
             is_ready=is_ready,
+            is_crashing=start is service.Start.CRASHED,
+            is_stuck=start is service.Start.STUCK,
+            internal_error=memory.internal_error if is_ready else "",
+            upgrade=upgrade,
             no_quorum_since_s=memory.no_quorum_since_s,
             start_progress=self._service.read_start_progress() if is_running else "",
             is_locked=is_ready and self._admin.is_locked(memory.serving_url),
             is_paused=memory.paused,
             client_url=memory.serving_url,
-            etcd_version=self.read_version("etcd") if memory.engine == "etcd" else "",
+            etcd_version=version if memory.engine == "etcd" else "",
             has_former_copy=bool(memory.former_home),
             is_homeless=not memory.home,
             outlived=self._data.read_outlived(storage),
@@ -288,6 +267,12 @@ class LocalWorkload(Notes):
             position=LogPosition(memory.log_term, memory.log_index),
             stopped_for=memory.stopped_for,
         )
+
+    def check_requests(self) -> None:
+        internal_errors.check_own(self._memory, self._admin.tls)
+
+    def probe_members(self, view: ClusterView) -> Mapping[str, str]:
+        return internal_errors.check_all(view, self._admin.tls)
 
     def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         wanted, memory = self._wanted, self._memory.load()
@@ -317,6 +302,8 @@ class LocalWorkload(Notes):
                 self._start()
             case RestartMember():
                 self._restart(view)
+            case UpgradeMember():
+                self._upgrade(step, view)
             case StopMember():
                 self._service.stop()
             case Promote(member_id, wait_s):
@@ -372,7 +359,7 @@ class LocalWorkload(Notes):
                 reason = self._service.read_last_words()
                 raise NeedsOperator(f"the adopted data does not start: {reason}")
             return
-        self._write_config(is_starting=True)
+        self._write_for_start()
         self._remember_start()
         if not self._service.start():
             raise Retry(self._service.read_start_progress() or "the engine is starting")
@@ -382,17 +369,21 @@ class LocalWorkload(Notes):
         """Take away what was for one start: a second forced one would leave the other members."""
         memory = self._memory.load()
         if memory.first_start is not None or memory.force_alone:
-            self._memory.change(first_start=None, force_alone=False)
+            started_with = self._fingerprint if memory.started_with == self._fingerprint else ""
+            self._memory.change(first_start=None, force_alone=False, started_with=started_with)
             self._write_config()
 
-    def _remember_start(self) -> None:
+    def _free_ports(self) -> None:
         settings = self._desired.settings
         ports = {settings.client_port, settings.peer_port, settings.legacy_port}
         ports = (ports | {settings.metrics_ports[0]}) - {0}
         charm_metrics.make_way(self._paths, self._desired.unit, ports)
+
+    def _remember_start(self) -> None:
+        self._free_ports()
         start = moves.describe_start(self._memory.load(), self._desired)
         self._memory.change(
-            started_with=self._fingerprint, outdated_run="", stopped_for=(), **start
+            started_with=self._fingerprint, internal_error="", stopped_for=(), **start
         )
 
     def _restart(self, view: ClusterView | None) -> None:
@@ -401,11 +392,46 @@ class LocalWorkload(Notes):
         self._memory.demand_room()  # a full disk fails here, while the member serves
         if self._target is not None:
             self._move_data(self._target)
-        self._write_config(is_starting=True)
-        # The files count once the former process is gone.
-        self._memory.change(started_with="")
+        self._memory.change(started_with="")  # the files count once the former process is gone
+        self._write_for_start()
         if not self._service.restart(when_stopped=self._remember_start):
             raise Retry("the engine is restarting")
+
+    def _upgrade(self, step: UpgradeMember, view: ClusterView | None) -> None:
+        staged = self._engine.builds.staged.name
+        self._memory.demand_room()
+        failure = ""
+        if step.is_checked and not trial.is_under_way(self._machine):
+            failure = trial.run_preflight(self._machine, self._desired.settings)
+        if failure:
+            failure = f"pre-flight test: {failure}"
+        elif self._service.is_running():
+            failure = self._try_staged(step, view)
+        else:
+            self._engine.builds.activate()
+        if failure:
+            logger.error("the engine %s has failed: %s", staged, failure)
+        self._memory.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)
+
+    def _try_staged(self, step: UpgradeMember, view: ClusterView | None) -> str:
+        """Restart the member with the staged engine, and keep that or return; say why it failed."""
+        machine, url = self._machine, self._desired.client_url
+        if view is not None:
+            self._hand_over_before_restart(view)
+        self._free_ports()
+        config = self._render(self._engine.as_staged()).config
+        trial.begin(machine, self._render(self._engine), config)
+        takes_writes = view is None or view.standby is None
+        verdict = trial.judge(machine, url, must_serve=step.must_serve, takes_writes=takes_writes)
+        if verdict.failure and (trial.go_back(machine) or not verdict.has_started):
+            return verdict.failure
+        self._engine.builds.activate()
+        self.prepare(self._desired, self._storage)
+        self._write_for_start()
+        self._remember_start()
+        if verdict.failure:  # it has changed the data's format, so only it can serve
+            self._service.restart_once(service.START_WAIT_S)
+        return verdict.failure
 
     def _move_data(self, target: Path) -> None:
         """Move the data of the stopped engine; whatever goes wrong, start it where it is."""
@@ -471,7 +497,7 @@ class LocalWorkload(Notes):
         """Start with the flag that removes all others, which stays until the member has served."""
         if not self._service.is_running():  # systemd may have begun that start
             self._engine.keep_whole_log(self._paths.data)
-        self._write_config(is_starting=True)
+        self._write_for_start()
         self._remember_start()
         is_serving = self._service.start() or self._service.wait_loaded()
         if is_serving:
@@ -539,6 +565,7 @@ class LocalWorkload(Notes):
         archiving.end(self._paths, unit, brings_rest=False)
         for name in (self._engine.service, service.WATCH):
             self._paths.find_unit_file(name).unlink(missing_ok=True)
+        trial.end(self._machine)
         service.reload_units()
         for directory in (self._paths.tls, self._paths.admin):
             shutil.rmtree(directory, ignore_errors=True)
@@ -549,6 +576,7 @@ class LocalWorkload(Notes):
             self._paths.occupant,
             self._paths.options_seen,
             self._paths.audit_rotation,
+            self._paths.needrestart,
         ):
             file.unlink(missing_ok=True)
 
@@ -636,8 +664,9 @@ class LocalWorkload(Notes):
     def _swap_restored(self, restore_id: str) -> None:
         if self._memory.load().force_alone:  # that was for adopted data which does not start
             self._forget_start_mode()
+        self._write_for_start()
         restoring.swap_restored(self._machine, self._desired.client_url, self._storage, restore_id)
-        self._write_config(is_starting=True)
+        self._write_config()
         self._remember_start()
 
     def read_restore(self) -> RestoreReport:

@@ -173,7 +173,7 @@ class KeyFiles:
             path = self._paths.tls / name
             if content:
                 self._write_private(path, content)
-            else:
+            elif str(path) not in read_text(self._paths.config):  # it would not start without
                 path.unlink(missing_ok=True)
 
     def _write_server(self, wanted: Wanted, now: dt.datetime) -> str:

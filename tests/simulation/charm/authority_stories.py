@@ -186,7 +186,7 @@ def mend_authority(model: CertifiedModel) -> None:
 def judge_certificate(model: CertifiedModel, agent: Agent) -> None:
     """In the end a unit serves what is asked for, of the related authority if there is one."""
     machine, name = model.find_machine(agent.actor), agent.actor.name
-    if "authority" in agent.status.message:
+    if "authority" in agent.status.message or "provider" in agent.status.message:
         raise Fault(f"{name} still speaks of an authority")
     if model.authority is None:
         if machine.related_authority:

@@ -124,7 +124,7 @@ class CertifiedModel(WholeModel):
     def _check_status(self, actor: Unit, message: str) -> None:
         """A unit says that it lacks a related certificate, and finds no fault with a good one."""
         machine, side = self.find_machine(actor), self.sides[actor.name]
-        if not machine.related_authority and "authority" not in message:
+        if not machine.related_authority and not ("authority" in message or "provider" in message):
             raise Fault(f"{actor.name} has no related certificate, and does not say so")
         answer = side.authority.find_answer(side.bag)
         if answer is not None and "waiting for the TLS provider" in message:

@@ -95,9 +95,6 @@ class WholeMachine(FakeEngine):
         self.actor.port = wanted.settings.peer_port
         self.actor.wanted = prepared.fingerprint
         self.model.settings = wanted.settings
-        if self.is_failing and wanted.settings.memory_limit_bytes != FATAL_LIMIT:
-            self.is_failing = False
-            self.model.start(self.actor)
         return prepared
 
     def _demand_room(self) -> None:
@@ -111,7 +108,13 @@ class WholeMachine(FakeEngine):
         disk = Disk(1 << 30, 0) if self.is_full else found.disk
         found = replace(found, no_quorum_since_s=self.no_quorum_since_s)
         if self.is_failing:
-            found = replace(found, is_running=True, is_ready=False, start_progress="out of memory")
+            found = replace(
+                found,
+                is_running=True,
+                is_ready=False,
+                is_crashing=True,
+                start_progress="out of memory",
+            )
         elif self._awaits_leader():
             found = replace(found, is_ready=False, start_progress="starting: waiting for a leader")
         return replace(found, restore_problem=self.restore_problem, disk=disk)
@@ -169,6 +172,9 @@ class WholeMachine(FakeEngine):
                     self.model.stop(self.actor)
                     self.is_failing = True
                     raise Retry("the engine is restarting")
+                if self.is_failing:
+                    self.is_failing = False
+                    self.model.start(self.actor)
             case GiveUpRestore(restore_id, reason) if not self.actor.has_swapped:
                 self._give_up(restore_id, reason)
                 return

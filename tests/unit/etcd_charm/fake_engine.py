@@ -160,6 +160,7 @@ class FakeEngine:
         self.wakes: list[tuple[int, str]] = []
         self.private_files: dict[Path, bytes] = {}
         self.full_members: set[str] = set()
+        self.internal_errors: dict[str, str] = {}
         self.rests = 0
         self.archiving: Archiving | None = None
         self.archive_report = ArchiveReport()
@@ -292,6 +293,12 @@ class FakeEngine:
             restore_state=self.restore_state,
             has_swapped=self.has_swapped,
         )
+
+    def check_requests(self) -> None:
+        """Its member gives no internal errors but those of `probe_members`."""
+
+    def probe_members(self, view: ClusterView) -> Mapping[str, str]:
+        return self.internal_errors
 
     def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         self.looks_count += 1

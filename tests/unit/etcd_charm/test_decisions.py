@@ -229,7 +229,7 @@ def test_a_joiner_with_a_bad_disk_lets_others_go_first(disk):
 def test_no_other_trouble_hides_a_failed_restore(trouble):
     known = facts(1, 2, is_leader=True, restore_failure="no room", **trouble)
     message = describe_app(known, decide(known)).message
-    assert message.endswith("the last restore did not happen: no room")
+    assert "the last restore did not happen: no room" in message
 
 
 def test_a_joiner_waits_until_adopted_data_has_announced_its_address():
@@ -338,17 +338,15 @@ def test_the_holder_of_a_turn_waits_for_sick_members():
     assert plan.turn_done == 1
 
 
-@pytest.mark.parametrize("is_ready", [True, False])
+@pytest.mark.parametrize("trouble", ["", "is_stuck", "is_crashing"])
 @pytest.mark.parametrize("has_quorum", [True, False])
-def test_a_member_that_cannot_serve_without_a_quorum_needs_no_turn(is_ready, has_quorum):
-    """Its machine lost power and started it where the others do not look for it."""
-    engine = EngineFacts(
-        is_running=True, is_ready=is_ready, data=DataState.OURS, started_with="c1"
-    )
+def test_a_member_that_cannot_serve_without_a_quorum_needs_no_turn(trouble, has_quorum):
+    """Without trouble it only waits for other machines to boot, and keeps the files that worked."""
+    engine = EngineFacts(is_running=True, is_ready=False, data=DataState.OURS, started_with="c1")
+    engine = dataclasses.replace(engine, **{trouble: True}) if trouble else engine
     seen = view(member(0), member(1, is_reachable=False), has_quorum=has_quorum)
     plan = decide(facts(1, engine=engine, wanted="c2", view=seen))
-    is_stuck = not is_ready and not has_quorum
-    assert plan.steps == ((RestartMember("c2"),) if is_stuck else ())
+    assert plan.steps == ((RestartMember("c2"),) if trouble and not has_quorum else ())
 
 
 @pytest.mark.parametrize(

@@ -104,7 +104,9 @@ class Releases:
             file.write_bytes(
                 Path(shutil.which("true") or "").read_bytes() + f" {version}".encode()
             )
-        return self.engine.install(Supplies("store", files, has_peers))
+        staged = self.engine.install(Supplies("store", files, has_peers))
+        self.engine.builds.activate()
+        return staged
 
     def run(self, words, **_):
         if words[0] == "sync":

@@ -142,7 +142,7 @@ def test_users_are_left_alone_until_the_cluster_takes_writes():
 def test_the_status_says_how_far_a_standby_is(view, level, text):
     report = describe_standby(view, "juju run etcd/0 promote force=true")
     assert report.level is level
-    assert text in report.message
+    assert text in str(report)
     facts = facts_of(view=replace(view_of(member(0)), standby=view), is_leader=True)
     shown = describe_app(facts, Plan())
     assert shown is not None

@@ -72,8 +72,8 @@ class Machine:
         self.workload._write_config()
         return "force-new-cluster" in self.paths.config.read_text()
 
-    def read_run(self):
-        return str(len(self.told))
+    def has_outdated_libraries(self):
+        return False
 
     def start(self):
         self.told.append("start")
@@ -423,33 +423,28 @@ def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(
     assert not any(folder.exists() for folder in left)
 
 
-@pytest.mark.parametrize(
-    ("former", "wanted", "at_once"), [(0, 200, 0), (900, 200, 900), (200, 900, 900), (200, 0, 0)]
-)
-def test_a_lower_memory_limit_waits_for_the_restart_of_the_member(
-    machine, former, wanted, at_once
-):
-    """systemd gives a running service the limit in its file, and all units write that at once."""
+def test_a_member_keeps_its_files_until_its_restart(machine):
+    """A reboot would start new ones, and systemd gives a running service the limit in its file."""
     machine.fill()
-    present = machine.workload._wanted
+    workload, first = machine.workload, machine.workload._wanted
+    settings = replace(first.settings, memory_limit_bytes=200, quota_bytes=1 << 24)
 
-    def prepare(limit_bytes: int) -> str:
-        settings = replace(present.settings, memory_limit_bytes=limit_bytes)
-        return str(machine.workload.prepare(replace(present, settings=settings), None).fingerprint)
+    def read_files() -> str:
+        return (
+            machine.paths.find_unit_file("raftkvd").read_text() + machine.paths.config.read_text()
+        )
 
-    def read_limit() -> int:
-        text = machine.paths.find_unit_file("raftkvd").read_text()
-        return int(text.partition("MemoryMax=")[2].partition("\n")[0] or 0)
-
-    started = prepare(former)
-    machine.workload.execute(StartMember(), None)
-    changed = prepare(wanted)
-    assert changed != started
-    assert read_limit() == at_once
-    machine.workload.execute(RestartMember(changed), None)
-    assert read_limit() == wanted
-    assert prepare(wanted) == changed
-    assert read_limit() == wanted
+    started = workload.prepare(first, None).fingerprint
+    workload.execute(StartMember(), None)
+    workload.prepare(first, None)
+    before = read_files()
+    assert workload.prepare(replace(first, settings=settings), None).fingerprint != started
+    assert read_files() == before
+    assert workload.prepare(first, None).fingerprint == started, "taken back: no restart is due"
+    changed = workload.prepare(replace(first, settings=settings), None).fingerprint
+    workload.execute(RestartMember(changed), None)
+    assert "MemoryMax=200" in read_files()
+    assert f"quota-backend-bytes: {1 << 24}" in read_files()
 
 
 def test_a_log_that_cannot_be_read_does_not_count_as_empty_in_a_rebuild(machine):
@@ -482,38 +477,6 @@ def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
     with pytest.raises(NeedsOperator, match="it said nothing"):
         restoring.prove(machine.workload._machine, tmp_path / "tried", wanted)
     assert [key for key in json.loads(configs[0]) if "audit" in key] == []
-
-
-@pytest.mark.parametrize(
-    ("typed", "has_crashed", "is_due"),
-    [
-        ({"quota_bytes": 1 << 24}, False, False),
-        ({"quota_bytes": 1 << 24}, True, True),
-        ({"memory_limit_bytes": 100}, False, False),
-        ({"memory_limit_bytes": 900}, False, True),
-        ({"memory_limit_bytes": 0}, False, True),
-    ],
-)
-def test_a_member_restarts_if_it_follows_an_option_that_was_taken_back(
-    machine, typed, has_crashed, is_due
-):
-    machine.fill()
-    workload = machine.workload
-    first = replace(workload._wanted.settings, memory_limit_bytes=200)
-
-    def is_restart_due(settings) -> bool:
-        wanted = workload.prepare(replace(workload._wanted, settings=settings), None).fingerprint
-        return bool(MemoryFile(machine.paths.memory).load().started_with != wanted)
-
-    is_restart_due(first)
-    workload.execute(StartMember(), None)
-    assert is_restart_due(replace(first, **typed))
-    if has_crashed:
-        machine.start()
-    assert is_restart_due(replace(first, **typed))
-    assert [is_restart_due(first), is_restart_due(first)] == [is_due, is_due]
-    workload.execute(RestartMember("c1"), None)
-    assert not is_restart_due(first)
 
 
 def test_the_machine_remembers_since_when_there_is_no_quorum(machine):

@@ -58,7 +58,7 @@ def read_listeners(machine, plane):
 def test_an_engine_listens_where_the_member_list_has_it_until_that_is_changed(
     moving, authorities, moves, start
 ):
-    """Without a step it is the machine that starts it: it had lost power."""
+    """Without a step it has never been started, so its files follow at once."""
     workload = moving.workload
     for address, port in (PLACES[0], *moves):
         workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
@@ -72,13 +72,15 @@ def test_an_engine_listens_where_the_member_list_has_it_until_that_is_changed(
     assert read_listeners(moving, "peer") == {f"{address}:{port}"}
 
 
-def test_a_machine_that_lost_power_before_its_turn_is_found_at_its_new_port(moving, authorities):
+def test_a_member_listens_at_its_new_port_from_its_restart_on(moving, authorities):
     workload, wanted = moving.workload, make_wanted(authorities)
     workload.prepare(wanted, None)
     workload.execute(StartMember(), None)
     settings = Settings(client_port=4379)
     moved = replace(wanted, settings=settings, client_url="https://10.0.0.1:4379")
     workload.prepare(moved, None)
+    assert read_listeners(moving, "client") == {"0.0.0.0:2379"}
+    workload.execute(RestartMember("c2"), None)
     assert read_listeners(moving, "client") == {"0.0.0.0:2379", "0.0.0.0:4379"}
     workload.look("https://10.0.0.1:2379", {})
     assert moving.asked[:2] == ["https://10.0.0.1:2379", "https://10.0.0.1:4379"]
@@ -96,9 +98,11 @@ def test_a_former_port_is_left_to_whoever_has_it_now(moving, authorities, monkey
     workload.execute(StartMember(), None)
     settings = Settings(client_port=4379, peer_port=3380, legacy_port=2379)
     workload.prepare(make_wanted(authorities, settings=settings), None)
+    workload.execute(RestartMember("c2"), None)
     assert read_listeners(moving, "client") == {"0.0.0.0:4379", "127.0.0.1:2379"}
     monkeypatch.setattr(listeners, "list_taken", lambda: frozenset({("10.0.0.1", 2380)}))
     workload.prepare(describe(authorities, "10.0.0.1", 3380), None)
+    workload.execute(RestartMember("c3"), None)
     assert read_listeners(moving, "peer") == {"0.0.0.0:3380"}
 
 
@@ -112,6 +116,7 @@ def test_a_former_port_stays_beside_a_program_that_has_it_at_another_address(
     moving.workload.execute(StartMember(), None)
     moved = describe(authorities, *PLACES[1], client_port=4379, bind_to_all_interfaces=everywhere)
     moving.workload.prepare(moved, None)
+    moving.workload.execute(RestartMember("c2"), None)
     new = "0.0.0.0" if everywhere else "10.0.0.1"
     assert read_listeners(moving, "peer") == {"10.0.0.1:2380", f"{new}:3380"}
     assert read_listeners(moving, "client") >= {"10.0.0.1:2379", f"{new}:4379"}

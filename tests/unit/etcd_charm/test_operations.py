@@ -589,7 +589,7 @@ def test_foreign_data_is_adopted_only_when_it_is_confirmed(bench):
     with pytest.raises(testing.ActionFailed, match="confirm=true"):
         run_action(b, "adopt-data", state)
     b.engine.disk = Disk(total_bytes=1 << 30)
-    with pytest.raises(testing.ActionFailed, match=r"nothing was adopted: the disk .* is full"):
+    with pytest.raises(testing.ActionFailed, match=r"nothing was adopted: data disk full"):
         run_action(b, "adopt-data", state, confirm=True)
     b.engine.disk = Disk()
     run_action(b, "adopt-data", state, confirm=True)

@@ -349,11 +349,11 @@ def test_a_rebuild_that_failed_names_what_is_left_until_there_was_a_quorum(rebui
 def test_a_related_certificate_that_serves_on_is_not_said_to_be_missing(paths, monkeypatch):
     monkeypatch.setattr(host, "read_properties", lambda *_: {})
     paths.server_authority.parent.mkdir(parents=True, exist_ok=True)
-    for authority, words in (("", "no certificate"), ("theirs", "no new certificate")):
+    for authority, words in (("", "provider"), ("theirs", "provider to renew")):
         paths.server_authority.write_text(authority)
         engine = LocalWorkload(paths).inspect("", None)
         known = facts(engine=engine, authority_problem="it refused: why")
-        assert f"{words} of the related authority: it refused: why" in read_notes(known)
+        assert f"waiting for the TLS {words}: it refused: why" in read_notes(known)
 
 
 def test_a_rotation_says_how_far_it_is_and_when_it_ended():

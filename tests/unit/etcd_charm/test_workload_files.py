@@ -24,6 +24,7 @@ from etcd_charm.workload.certificates import (
     read_common_name,
 )
 from etcd_charm.workload.engines import config_files, install
+from etcd_charm.workload.engines.builds import Builds, read_version
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import Addresses, Authorities, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
@@ -339,8 +340,9 @@ def test_an_engine_is_installed_without_network_and_switched_by_a_link(paths, tm
     assert machine.engine.resolve() == first
     put_wheel("0.2.0")
     assert install.install_engine(machine, None) == "0.2.0"
-    assert machine.engine.resolve() != first
-    assert first.is_dir(), "the version before stays"
+    assert machine.engine.resolve() == first, "the new one is only staged"
+    Builds(machine.engines).activate()
+    assert read_version(machine.engine) == "0.2.0"
 
 
 def test_an_engine_stays_while_a_member_runs_from_it(paths, tmp_path):
@@ -355,6 +357,7 @@ def test_an_engine_stays_while_a_member_runs_from_it(paths, tmp_path):
         for version in ("2", "3"):
             write_wheel(machine.wheelhouse, version)
             assert install.install_engine(machine, None) == version
+            Builds(machine.engines).activate()
         assert first.is_dir()
         member.communicate(b"\n")
     install.install_engine(machine, None)
@@ -587,7 +590,7 @@ def test_an_etcd_is_asked_for_alarms_without_a_request_of_version_2(paths, autho
     engine, script = EtcdEngine(paths), tmp_path / "watch.sh"
     wanted = make_wanted(authorities)
     files = config_files.render_files(paths, engine, wanted, paths.var, config_files.STEADY)
-    assert "curl" not in files.watch
+    assert "2381/health" not in files.watch
     script.write_text(files.watch)
     host.write_file(paths.environment, files.environment, mode=0o600)
     host.write_file(paths.wake, f"#!/bin/sh\necho woken >>{told}\n", mode=0o755)

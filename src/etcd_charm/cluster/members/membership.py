@@ -18,6 +18,7 @@ from etcd_charm.cluster.facts import (
 )
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.rebuild import describe_hold
+from etcd_charm.cluster.members.rollout import is_restart_due
 from etcd_charm.cluster.steps import (
     AddLearner,
     Plan,
@@ -291,7 +292,7 @@ def _decide_own_change(facts: Facts, member: MemberView) -> Plan | None:
             steps=(*_announce(member, facts), *_call_learners(facts, member)),
             waiting=Waiting("announcing a new address", WokenBy.TIMER, PROMOTE_SOON_S),
         )
-    if member.is_learner:
+    if member.is_learner and (facts.engine.is_ready or not is_restart_due(facts)):
         return Plan(
             steps=(Promote(member.member_id, CATCH_UP_S),),
             waiting=Waiting("catching up as a learner", WokenBy.TIMER, UNREACHABLE_RETRY_S),

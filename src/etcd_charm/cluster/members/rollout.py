@@ -6,12 +6,14 @@ its number. Only that ends a turn. A leader must not conclude from a databag wit
 the holder is done: a new leader has not heard of every databag yet, and what it has heard may be
 older than the wish (the simulation found both). A turn is also over when its holder is gone.
 
-No turn is needed for a restart that interrupts nobody.
+A new configuration or engine takes effect in such a restart only: until then the machine starts what
+it has. No turn is needed for a restart that interrupts nobody.
 """
 
 from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.facts import NO_MEMBER, Facts, MemberView, Turn, name_member, number_of
 from etcd_charm.cluster.interfaces.access import UNKNOWN, is_about_to_follow
+from etcd_charm.cluster.members import refresh
 from etcd_charm.cluster.steps import RestartMember, Step, Waiting, WokenBy
 from etcdwire.data_classes import frozen
 
@@ -35,18 +37,28 @@ class RestartDecision:
 def decide_restart(facts: Facts) -> RestartDecision:
     """Decide whether this unit restarts now, waits for its turn, or has no wish."""
     engine = facts.engine
-    if not engine.is_running or not facts.wanted or engine.started_with == facts.wanted:
+    if not is_restart_due(facts):
         return RestartDecision()
+    upgrades = may_upgrade(facts)
+    step = refresh.make_upgrade(facts) if upgrades else RestartMember(facts.wanted)
+    # No other unit's databag brings back a lone member, which may have to announce a new address or to
+    # change users after its restart. A new engine changes what is wanted.
+    follow_up = Waiting("restarted with new settings", WokenBy.TIMER, TURN_COMMIT_S)
     if is_about_to_follow(facts) and facts.access != UNKNOWN:
         who = WokenBy.TIMER if facts.is_leader else WokenBy.PEER
         waiting = Waiting("letting in no limited users before it follows", who, TURN_COMMIT_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
     is_learner = facts.member is not None and facts.member.is_learner
-    if is_alone(facts) or is_learner or _awaits_quorum(facts) or _cannot_elect(facts):
-        # No other unit's databag brings back a lone member, which may have to announce a new
-        # address or to change users after its restart.
-        waiting = Waiting("restarted with new settings", WokenBy.TIMER, TURN_COMMIT_S)
-        return RestartDecision(step=RestartMember(facts.wanted), waiting=waiting)
+    has_quorum = facts.view is not None and facts.view.has_quorum
+    is_way_out = upgrades and (engine.upgrade.is_on_trial or not has_quorum)
+    if (
+        is_alone(facts)
+        or is_learner
+        or is_way_out
+        or _awaits_quorum(facts)
+        or _cannot_elect(facts)
+    ):
+        return RestartDecision(step=step, waiting=follow_up)
     if full := _list_full(facts):
         # It shows no wish meanwhile: a member without room needs a turn to move to other storage.
         reason = f"waiting for room on the disk of {', '.join(full)} before it restarts"
@@ -62,7 +74,30 @@ def decide_restart(facts: Facts) -> RestartDecision:
         reason = "waiting for the other members before it restarts"
         waiting = Waiting(reason, WokenBy.TIMER, UNHEALTHY_RETRY_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
-    return RestartDecision(step=RestartMember(facts.wanted))
+    return RestartDecision(step=step, waiting=follow_up if upgrades else None)
+
+
+def is_restart_due(facts: Facts) -> bool:
+    """Whether a running member has a new configuration or a new engine to change to."""
+    if not facts.engine.is_running or not facts.wanted:
+        return False
+    return facts.engine.started_with != facts.wanted or may_upgrade(facts)
+
+
+def may_upgrade(facts: Facts) -> bool:
+    """Whether this member's next restart tries the staged engine.
+
+    Without a quorum no member can be checked. The engine then changes only if the present one is of no
+    use, never because machines are still booting.
+    """
+    engine, record = facts.engine, refresh.find_refresh(facts)
+    if engine.upgrade.is_on_trial:
+        return True
+    if not engine.upgrade.is_pending or refresh.list_failures(facts) or refresh.is_paused(facts):
+        return False
+    if facts.view is not None and facts.view.has_quorum:
+        return record.unit == facts.unit or engine.is_crashing
+    return engine.is_crashing or record.skips_checks or _cannot_elect(facts)
 
 
 def _list_full(facts: Facts) -> tuple[str, ...]:
@@ -99,14 +134,19 @@ def _is_sought(facts: Facts) -> bool:
 
 
 def _awaits_quorum(facts: Facts) -> bool:
-    """Whether this member has not served since its start, because there is no quorum.
+    """Whether there is no quorum, and this member does not come to serve with the files that it has.
 
-    A machine that lost power may have started it with files that keep the others from finding it.
-    Then no turn is ever granted, and its restart is what all wait for. It interrupts no client.
+    Then no turn is ever granted, and its restart may be what all wait for. It interrupts no client.
     The same holds for one in plain http whose data came with auth on, as a snapshot's may.
+
+    A member that merely waits for other machines to boot keeps its files for a minute. It keeps them for
+    good beside a member that crashes, because the change may be what makes that one crash.
     """
-    has_quorum = facts.view is not None and facts.view.has_quorum
-    return (not facts.engine.is_ready or facts.engine.is_locked) and not has_quorum
+    engine = facts.engine
+    if facts.view is not None and facts.view.has_quorum:
+        return False
+    crashing = {peer.unit for peer in facts.peers if peer.is_crashing} & facts.units_alive
+    return engine.is_locked or engine.is_crashing or (engine.is_stuck and not crashing)
 
 
 def _cannot_elect(facts: Facts) -> bool:

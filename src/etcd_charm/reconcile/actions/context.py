@@ -8,7 +8,7 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import ClusterView, Facts, MemberView
+from etcd_charm.cluster.facts import ClusterView, Facts, MemberView, name_member
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import Reconciler
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
@@ -41,6 +41,17 @@ class ActionContext:
         """Look at Juju and the cluster."""
         juju = self.reconciler.read_juju()
         return juju, self.reconciler.observe(juju, None)
+
+    def probe(self) -> tuple[JujuFacts, Facts]:
+        """Look at Juju and the cluster, and send each member requests that change nothing."""
+        juju, facts = self.observe()
+        errors = self.workload.probe_members(facts.view) if facts.view else {}
+        peers = tuple(
+            replace(peer, internal_error=errors.get(name_member(peer.unit), ""))
+            for peer in facts.peers
+        )
+        engine = replace(facts.engine, internal_error=errors.get(name_member(facts.unit), ""))
+        return juju, replace(facts, peers=peers, engine=engine)
 
     def reconcile(self) -> str:
         """Reconcile this unit; return what kept it from that, if anything did.

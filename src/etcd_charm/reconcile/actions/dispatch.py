@@ -13,11 +13,13 @@ import ops
 from etcd_charm.cluster import status
 from etcd_charm.cluster.conditions import Condition, Level
 from etcd_charm.cluster.errors import NeedsOperator, Retry
+from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.plan import decide
 from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 from etcd_charm.reconcile.actions.credentials import CredentialActions
 from etcd_charm.reconcile.actions.maintenance import MaintenanceActions
 from etcd_charm.reconcile.actions.members import MemberActions
+from etcd_charm.reconcile.actions.refresh import RefreshActions
 from etcd_charm.reconcile.actions.snapshots import SnapshotActions
 from etcd_charm.reconcile.loop import Reconciler
 from etcd_charm.workload.engines.interface import Workload
@@ -76,6 +78,7 @@ class Actions:
             **snapshots.list_work(),
             **maintenance.list_work(),
             **credentials.list_work(),
+            **RefreshActions(self.context).list_work(),
         }
 
     def take_scheduled_snapshot(self) -> None:
@@ -117,12 +120,13 @@ class Actions:
             raise ActionRefused(f"nothing was done: wrong option {named}. Correct it first")
 
     def _check_health(self, event: ops.ActionEvent) -> None:
-        juju, facts = self.context.observe()
+        juju, facts = self.context.probe()
         self.context.reconciler.keep_look(juju, facts)
         report = status.describe_service(facts, decide(facts))
-        lines = []
+        lines, failing = [], set(map(name_member, facts.internal_errors))
         for member in facts.view.members if facts.view else ():
             word = "without room to write" if member.is_full else "healthy"
+            word = "answering with internal errors" if member.name in failing else word
             word = word if member.takes_part else status.CUT_OFF
             word = word if member.is_reachable else "unreachable"
             role = " (learner)" if member.is_learner else ""

@@ -18,6 +18,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.interfaces.access import UNKNOWN
 from etcd_charm.cluster.members.membership import keeps_quorum_without
 from etcd_charm.cluster.members.rebuild import find_obstacle
+from etcd_charm.cluster.members.refresh import list_upgrades
 from etcd_charm.cluster.members.rollout import are_others_healthy, describe_next_stop
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.status import CUT_OFF, FENCED, describe_bad_disk
@@ -70,10 +71,10 @@ class MemberActions:
         view = facts.view
         if view is None:
             raise ActionRefused("no member answers")
-        rows = [self._describe(member, view.leader_id) for member in view.members]
+        rows = [self._describe(member, view.leader_id, facts) for member in view.members]
         lines = [
             f"{row['id']} {row['name'] or '(not started)'} {row['role']} {row['state']} "
-            f"{row['peer-urls']} {row['client-urls']}"
+            f"{row['peer-urls']} {row['client-urls']} {row['version']}".rstrip()
             for row in rows
         ]
         event.set_results(
@@ -85,9 +86,11 @@ class MemberActions:
         )
 
     @staticmethod
-    def _describe(member: MemberView, leader_id: int) -> dict[str, str]:
+    def _describe(member: MemberView, leader_id: int, facts: Facts) -> dict[str, str]:
+        versions = {name_member(u): one.current_version for u, one in list_upgrades(facts).items()}
         role = "learner" if member.is_learner else "voter"
         state = "disk-full" if member.is_full else "healthy"
+        state = "failing" if member.name in map(name_member, facts.internal_errors) else state
         state = state if member.takes_part else "cut-off"
         return {
             "id": f"{member.member_id:x}",
@@ -96,6 +99,7 @@ class MemberActions:
             "state": state if member.is_reachable else "unreachable",
             "peer-urls": ",".join(member.peer_urls),
             "client-urls": ",".join(member.client_urls),
+            "version": versions.get(member.name, ""),
         }
 
     def _remove_member(self, event: ops.ActionEvent) -> None:

@@ -7,7 +7,8 @@ here: secrets are named by their identifiers.
 import json
 from collections.abc import Iterable, Mapping, MutableMapping
 from dataclasses import asdict
-from typing import Final
+from dataclasses import fields as list_fields
+from typing import Any, Final
 
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
@@ -16,12 +17,14 @@ from etcd_charm.cluster.facts import (
     MemberId,
     PeerUnit,
     Rebuild,
+    Refresh,
     Restore,
     Rotated,
     Rotation,
     SnapshotRecord,
     Turn,
     UnitName,
+    Upgrade,
 )
 from etcd_charm.cluster.settings import Option
 from etcdwire.data_classes import frozen
@@ -45,6 +48,8 @@ REBUILT: Final = "rebuilt"
 BRANCH: Final = "branch"
 """Of the cluster's history, since the last rebuild; see `cluster.interfaces.histories`."""
 ROTATION: Final = "rotation"
+REFRESH: Final = "refresh"
+"""The rollout of an engine: a `Refresh` as JSON."""
 ACCESS: Final = "access"
 SNAPSHOT: Final = "snapshot"
 OPTIONS: Final = "options"
@@ -96,7 +101,12 @@ BAD_DISK: Final = "bad-disk"
 CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
 NOT_STARTED: Final = "not-started"
-"""`yes` while this unit's member fails to start, or takes long."""
+"""`yes` while this unit's member takes long to start, or `CRASHING`."""
+CRASHING: Final = "crashing"
+INTERNAL_ERROR: Final = "internal-error"
+"""The request that this unit's member answers with an internal error."""
+ENGINE: Final = "engine"
+"""This unit's builds of the engine: an `Upgrade` as JSON."""
 UNLISTED_DATA: Final = "unlisted-data"
 """`yes` while this unit has data that came with its storage, and has not seen its member yet."""
 REACHED: Final = "reached"
@@ -154,6 +164,22 @@ def decode_turn(bag: Mapping[str, str]) -> Turn | None:
 def encode_turn(turn: Turn) -> str:
     """Return a turn as the databag holds it."""
     return json.dumps({"unit": turn.unit, "number": str(turn.number)})
+
+
+def _decode_fields(kind: type[Refresh | Upgrade], text: str) -> dict[str, Any]:
+    """Return the fields that this charm knows: a later one may show more during a refresh."""
+    known = {field.name for field in list_fields(kind)}
+    return {name: value for name, value in json.loads(text or "{}").items() if name in known}
+
+
+def decode_refresh(bag: Mapping[str, str]) -> Refresh | None:
+    """Return the rollout of an engine in an application databag."""
+    return Refresh(**_decode_fields(Refresh, bag[REFRESH])) if bag.get(REFRESH) else None
+
+
+def encode_refresh(state: Refresh | Upgrade) -> str:
+    """Return a rollout, or one unit's part in it, as a databag holds it."""
+    return json.dumps(asdict(state))
 
 
 def decode_rebuild(bag: Mapping[str, str], key: str = REBUILD) -> Rebuild | None:
@@ -307,6 +333,9 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
         has_not_started=bool(bag.get(NOT_STARTED)),
+        is_crashing=bag.get(NOT_STARTED) == CRASHING,
+        internal_error=bag.get(INTERNAL_ERROR, ""),
+        upgrade=Upgrade(**_decode_fields(Upgrade, bag.get(ENGINE, ""))),
         has_unlisted_data=bool(bag.get(UNLISTED_DATA)),
         reached=frozenset(bag.get(REACHED, "").split()),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),

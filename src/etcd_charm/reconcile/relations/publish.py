@@ -10,6 +10,7 @@ from etcd_charm.cluster.facts import (
     DataState,
     Facts,
     Rebuild,
+    Refresh,
     Restore,
     RestoreState,
     Rotation,
@@ -71,6 +72,10 @@ class Publisher:
         if writes.rebuilt is not None:
             bags.write(bag, {bags.REBUILT: bags.encode_rebuild(writes.rebuilt)})
             branches.begin_branch(self._charm, writes.rebuilt)
+        if writes.refresh is not None:
+            record = writes.refresh
+            text = bags.encode_refresh(record) if isinstance(record, Refresh) else ""
+            bags.write(bag, {bags.REFRESH: text})
         if writes.round_trip_ms is not None:
             text = str(writes.round_trip_ms) if writes.round_trip_ms else ""
             bags.write(bag, {bags.ROUND_TRIP: text})
@@ -142,7 +147,9 @@ class Publisher:
             bags.SERVER_TRUST: " ".join(sorted(juju.server_trust)),
             bags.CLIENT_TRUST: " ".join(sorted(_list_let_in(juju, facts))),
             bags.CUT_OFF: "yes" if member is not None and member.is_cut_off else "",
-            bags.NOT_STARTED: "yes" if facts.start_problem else "",
+            bags.NOT_STARTED: _describe_start(facts),
+            bags.INTERNAL_ERROR: facts.engine.internal_error,
+            bags.ENGINE: bags.encode_refresh(facts.engine.upgrade),
             bags.REACHED: " ".join(sorted(facts.reached)),
             bags.ROTATION_STEP: rotation.describe_step(facts),
             bags.REBUILD_STEP: rebuild.describe_step(facts),
@@ -279,6 +286,12 @@ class Publisher:
         for port in self._ports if served else ():
             if port.protocol == "tcp" and port.port not in served:
                 self._charm.unit.close_port("tcp", port.port)
+
+
+def _describe_start(facts: Facts) -> str:
+    if facts.engine.is_crashing:
+        return bags.CRASHING
+    return "yes" if facts.start_problem else ""
 
 
 def _list_let_in(juju: JujuFacts, facts: Facts) -> frozenset[str]:

@@ -37,6 +37,7 @@ class Rendered:
     wake: str
     watch: str
     watch_unit: str
+    needrestart: str
     audit_rotation: str
     """Empty without an audit log."""
 
@@ -49,8 +50,6 @@ class StartMode:
     former: FormerListeners = NOWHERE
     is_forced: bool = False
     """Remove all other members: the quorum is lost for good, or the data came from elsewhere."""
-    memory_limit_bytes: int | None = None
-    """In the place of the option's; see `find_kept_limit`."""
 
 
 STEADY = StartMode()
@@ -97,7 +96,7 @@ def render_files(
         options["force-new-cluster"] = True
     options.update(list_follow_options(paths, wanted.followed))
     steady = FirstStart(f"{wanted.member_name}={wanted.peer_url}", "existing")
-    settings, former, kept = wanted.settings, mode.former, mode.memory_limit_bytes
+    settings, former = wanted.settings, mode.former
     peer_ports = dict.fromkeys((settings.peer_port, former.peer_port))
     ports = [settings.client_port, settings.peer_port, settings.legacy_port]
     ports += [settings.metrics_ports[0], former.client_port, former.peer_port]
@@ -117,7 +116,7 @@ def render_files(
         "disk_full_inodes": DISK_FULL_INODES,
         "ask_command": shlex.join(service.list_ask_command(wanted.unit)),
         "user": USER,
-        "memory_limit_bytes": settings.memory_limit_bytes if kept is None else kept,
+        "memory_limit_bytes": settings.memory_limit_bytes,
         "first": mode.first_start or steady,
         "watch_service": service.WATCH,
         "peer_ports": "|".join(f"{port:04X}" for port in peer_ports if port),
@@ -138,20 +137,31 @@ def render_files(
         wake=render("wake.sh.j2"),
         watch=render("watch.sh.j2"),
         watch_unit=render("watch.service.j2"),
+        needrestart=render("needrestart.conf.j2"),
         audit_rotation=render("audit.logrotate.j2") if settings.audit_log != "off" else "",
     )
 
 
-def find_kept_limit(unit_file: Path, wanted_bytes: int) -> int | None:
-    """Return the memory limit that stays until the member's next start; 0 is no limit.
+def write_scripts(paths: Paths, files: Rendered) -> None:
+    """Write all that takes effect without a restart of the member."""
+    host.write_file(paths.environment, files.environment, mode=0o600)
+    host.write_file(paths.wake, files.wake, mode=0o755)
+    host.write_file(paths.needrestart, files.needrestart, mode=0o644)
+    if files.audit_rotation:
+        host.write_file(paths.audit_rotation, files.audit_rotation, mode=0o644)
+    else:
+        paths.audit_rotation.unlink(missing_ok=True)
+    unit = {paths.find_unit_file(service.WATCH): (files.watch_unit, 0o644)}
+    service.keep_files(paths, "engine", unit, service.reload_units)
+    script = {paths.watch: (files.watch, 0o755)}
+    service.keep_files(paths, service.WATCH, script, service.renew_watch)
 
-    systemd applies a limit to a running service when it reloads its files, so a lower one would end
-    all members at once. A higher one counts now: a member may need it to start at all.
-    """
-    if not wanted_bytes or not unit_file.is_file():
-        return None
-    found = re.search(r"^MemoryMax=(\d+)$", unit_file.read_text(), re.MULTILINE)
-    return max(int(found[1]), wanted_bytes) if found else 0
+
+def write_service(paths: Paths, engine: Engine, files: Rendered) -> None:
+    """Write what the member starts with from now on, also after a reboot."""
+    host.write_file(paths.config, files.config, mode=0o640, group=USER)
+    unit = {paths.find_unit_file(engine.service): (files.unit_file, 0o644)}
+    service.keep_files(paths, "engine", unit, service.reload_units)
 
 
 def list_follow_options(paths: Paths, followed: Followed | None) -> dict[str, str]:

@@ -28,9 +28,9 @@ from etcd_charm.workload.backups.damage import demand_whole, list_files
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.engines import etcd_log
+from etcd_charm.workload.engines.builds import CURRENT, Builds, is_complete, mark_complete
 from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.etcd_program import list_variables
-from etcd_charm.workload.engines.install import is_complete, mark_complete
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
@@ -44,7 +44,6 @@ LEAST_VERSION: Final = (3, 4)
 """Learners came with 3.4; without them a new member can stop a cluster."""
 UTILITY_VERSION: Final = (3, 6)
 """From here on etcdctl restores no snapshots."""
-KEPT_VERSIONS: Final = 2
 CLUSTER_VERSION_FILE: Final = "cluster-version"
 REFUSED_FILE: Final = "refused"
 """The version that was refused beside other units, until one that fits is attached."""
@@ -68,12 +67,16 @@ class EtcdEngine(Engine):
     feeds_watchdog = False
     keeps_v2_in_snapshot = False
 
-    def __init__(self, paths: Paths) -> None:
+    def __init__(self, paths: Paths, link: str = CURRENT) -> None:
         self._paths = paths
+        self._current = paths.etcd_versions / link
 
     @property
-    def _current(self) -> Path:
-        return self._paths.etcd_versions / "current"
+    def builds(self) -> Builds:
+        return Builds(self._paths.etcd_versions)
+
+    def as_staged(self) -> "EtcdEngine":
+        return EtcdEngine(self._paths, self.builds.staged.name)
 
     @property
     def mark(self) -> Path:
@@ -81,14 +84,14 @@ class EtcdEngine(Engine):
 
     @property
     def program(self) -> Path:
-        return self._paths.etcd_program
+        return self._current / "bin/etcd"
 
     @property
     def environment(self) -> Mapping[str, str]:
         return list_variables()
 
     def install(self, supplies: Supplies) -> str:
-        """Install the attached programs, else the packages; return the version.
+        """Stage the attached programs, else the packages; return the version.
 
         Raises:
             NeedsOperator: neither is to be had or fits; says what to type.
@@ -109,7 +112,8 @@ class EtcdEngine(Engine):
             self._demand_repair(version, supplies.application)
         if self._current.resolve() != target.resolve():
             self._demand_reading(target, version, supplies)
-        self._switch(target)
+        self.builds.stage(target)
+        self._link_commands(target)
         (self._paths.etcd_versions / REFUSED_FILE).unlink(missing_ok=True)
         return version
 
@@ -271,24 +275,12 @@ class EtcdEngine(Engine):
         host.write_file(target / "complete", json.dumps({"version": version}) + "\n", mode=0o644)
         return target
 
-    def _switch(self, target: Path) -> None:
-        """Point the link at a version in one step, and drop versions older than the one before."""
-        versions = self._paths.etcd_versions
-        if not self._current.is_symlink() or self._current.resolve() != target.resolve():
-            fresh = versions / ".current"
-            fresh.unlink(missing_ok=True)
-            fresh.symlink_to(target.name)
-            fresh.replace(self._current)
-            (target / "complete").touch()
+    def _link_commands(self, target: Path) -> None:
         for name in PROGRAMS[1:]:
             link = self._paths.commands / name
             if not link.is_symlink() and not link.exists() and (target / "bin" / name).exists():
                 link.parent.mkdir(parents=True, exist_ok=True)
                 link.symlink_to(self._current / "bin" / name)
-        olds = [path for path in versions.glob("attached-*") if path != target]
-        olds.sort(key=lambda path: -(path / "complete").stat().st_mtime)
-        for old in olds[KEPT_VERSIONS - 1 :]:
-            shutil.rmtree(old)
 
     def list_options(self, settings: Settings) -> Mapping[str, object]:
         """Return the options that this engine needs beyond those of both.

@@ -1,4 +1,4 @@
-"""Installing the engine: offline, next to earlier versions, activated by one link.
+"""Installing the engine: offline, next to the build that runs.
 
 The daemon must never run from the charm directory: a charm refresh would change code under a
 running member. Each set of wheels gets a directory and a virtual environment of its own. No pip
@@ -7,7 +7,6 @@ and no network: a wheel is a zip file, and a pure or prebuilt one needs only to 
 
 import contextlib
 import hashlib
-import json
 import platform
 import re
 import shutil
@@ -21,19 +20,16 @@ from pathlib import Path
 from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.members.refresh import FROM_BUNDLE, FROM_CHARM
 from etcd_charm.workload.backups.damage import demand_whole
+from etcd_charm.workload.engines.builds import Builds, is_complete, mark_complete, read_version
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
-KEPT_VERSIONS: Final = 2
-"""The newest one and the one before it, for a way back. One that is in use stays as well."""
-COMPLETE_MARK: Final = "complete"
-"""Written last: a directory without it is a half-made one and is made again."""
 COMMANDS: Final = ("raftkvd", "raftkvctl")
-SYNC_TIMEOUT_S: Final = 900.0
-"""It takes along whatever else waits for that disk."""
 REFUSAL_HOLDS_S: Final = 600
 """To try a bundle takes seconds of each hook. The cause may be the machine's, and pass."""
+_COMMIT: Final = re.compile(r'^COMMIT: Final = "(.+)"$', re.MULTILINE)
 _DIGEST_CHARS: Final = 12
 _NAME_PARTS: Final = 5
 """Of a wheel's name, at least: distribution, version and three tags."""
@@ -43,7 +39,7 @@ REMEDY: Final = "attach it again, or an empty file for the engine in the charm"
 
 
 def install_engine(paths: Paths, bundle: Path | None) -> str:
-    """Install the engine from the attached bundle, else from the charm; return its version.
+    """Install and stage the engine from the attached bundle, else from the charm; return its version.
 
     A placeholder (an empty resource) counts as not attached. Costs nothing when it is installed.
 
@@ -51,19 +47,25 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
         NeedsOperator: it cannot be installed; the present one stays.
     """
     if bundle is not None and bundle.is_file() and bundle.stat().st_size > 0:
-        digest = _hash_file(bundle)
-        target = paths.engines / f"bundle-{digest}"
-        # An upgrade of the distribution brings another Python, which finds no packages there.
-        if not (is_complete(target) and (target / f"lib/python3.{sys.version_info[1]}").is_dir()):
+        target = paths.engines / f"{FROM_BUNDLE}{_hash_file(bundle)}"
+        if not _is_installed(target):
             _install_unless_refused(bundle, target, paths.var / "engine-refused")
     else:
-        digest = _hash_names(paths.wheelhouse)
-        target = paths.engines / f"charm-{digest}"
-        if not is_complete(target):
+        target = paths.engines / f"{FROM_CHARM}{_hash_names(paths.wheelhouse)}"
+        if not _is_installed(target):
             _install_wheelhouse(paths.wheelhouse, target)
-    _switch(paths, target)
-    version: str = json.loads((target / COMPLETE_MARK).read_text())["version"]
-    return version
+    Builds(paths.engines).stage(target)
+    for command in COMMANDS:
+        link = paths.commands / command
+        if not link.is_symlink() and not link.exists():
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(paths.engine / "bin" / command)
+    return read_version(target)
+
+
+def _is_installed(target: Path) -> bool:
+    """An upgrade of the distribution brings another Python, which finds no packages of the former."""
+    return is_complete(target) and (target / f"lib/python3.{sys.version_info[1]}").is_dir()
 
 
 def _install_unless_refused(bundle: Path, target: Path, note: Path) -> None:
@@ -82,7 +84,7 @@ def _install_unless_refused(bundle: Path, target: Path, note: Path) -> None:
 
 
 def _install_bundle(bundle: Path, target: Path) -> None:
-    """Install what an operator has attached, if it runs: any next start of the member would use it."""
+    """Install what an operator has attached, if it runs at all."""
     unpacked = target.with_name(f".{target.name}")
     try:
         with demand_whole("the resource raftkv", REMEDY):
@@ -122,18 +124,6 @@ def _install_wheelhouse(wheelhouse: Path, target: Path) -> None:
         raise NeedsOperator(f"the engine cannot be installed: {error}") from error
 
 
-def is_complete(target: Path) -> bool:
-    """Whether the directory of a version is whole. A loss of power may have left an empty mark."""
-    mark = target / COMPLETE_MARK
-    return mark.is_file() and mark.stat().st_size > 0
-
-
-def mark_complete(target: Path, version: str) -> None:
-    """Say that the directory of a version is whole, once all of it is on the disk."""
-    host.run_program(["sync", "-f", str(target)], timeout_s=SYNC_TIMEOUT_S)
-    host.write_file(target / COMPLETE_MARK, json.dumps({"version": version}) + "\n", mode=0o644)
-
-
 def _hash_file(path: Path) -> str:
     digest = hashlib.sha256()
     with path.open("rb") as stream:
@@ -143,11 +133,11 @@ def _hash_file(path: Path) -> str:
 
 
 def _hash_names(wheelhouse: Path) -> str:
-    """Identify a wheelhouse by what it holds, and by the interpreter that will run it.
+    """Identify a wheelhouse by what it holds: all units come to the same name.
 
     The packer leaves a digest next to the wheels: hashing 30 MB in every hook would cost 50 ms.
     """
-    digest = hashlib.sha256(f"{sys.version_info[:3]} {platform.machine()}".encode())
+    digest = hashlib.sha256()
     packed = wheelhouse / "digest"
     if packed.is_file():
         digest.update(packed.read_bytes())
@@ -185,7 +175,10 @@ def _make_environment(wheelhouse: Path, target: Path) -> str:
             archive.extractall(packages)  # noqa: S202 - wheels are pinned by hash when packed
     _write_commands(target, packages)
     host.run_program([str(target / "bin/python"), "-m", "compileall", "-q", str(packages)])
-    return next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
+    version = next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
+    release = packages / "etcdwire/release.py"  # the first releases have none
+    commit = _COMMIT.search(release.read_text()) if release.is_file() else None
+    return f"{version}+{commit[1]}" if commit else version
 
 
 def _find_interpreter() -> str:
@@ -251,27 +244,3 @@ def _write_commands(target: Path, packages: Path) -> None:
                 f"sys.exit({function}())\n"
             )
             host.write_file(target / "bin" / command, script, mode=0o755)
-
-
-def _switch(paths: Paths, target: Path) -> None:
-    """Point the link at a version in one step, and drop versions older than the one before.
-
-    A member may wait for its restart while several versions come. It needs its own to write
-    snapshots, and for modules that it loads late.
-    """
-    if not paths.engine.is_symlink() or paths.engine.resolve() != target.resolve():
-        fresh = paths.engines / ".current"
-        fresh.unlink(missing_ok=True)
-        fresh.symlink_to(target.name)
-        fresh.replace(paths.engine)
-    for command in COMMANDS:
-        link = paths.commands / command
-        if not link.is_symlink() and not link.exists():
-            link.parent.mkdir(parents=True, exist_ok=True)
-            link.symlink_to(paths.engine / "bin" / command)
-    versions = [path.parent for path in paths.engines.glob(f"*/{COMPLETE_MARK}")]
-    versions = [path for path in versions if not path.is_symlink()]
-    versions.sort(key=lambda path: (path != target, -path.stat().st_mtime))
-    for old in versions[KEPT_VERSIONS:]:
-        if not host.runs_from(old):
-            shutil.rmtree(old)

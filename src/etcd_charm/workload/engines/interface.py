@@ -25,6 +25,7 @@ from etcd_charm.cluster.interfaces.tls import ServerMaterial
 from etcd_charm.cluster.settings import Option, Problem, Settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.workload.certificates import KeyPair
+from etcd_charm.workload.engines.builds import Builds
 from etcdwire.data_classes import frozen
 
 REVISION_MARGIN = 10_000_000
@@ -255,7 +256,14 @@ class Engine(Protocol):
     """Whether a snapshot holds the v2 store too, or it has to be read separately."""
 
     def install(self, supplies: Supplies) -> str:
-        """Install the engine if it is not there; return its version."""
+        """Install and stage the engine if it is not there; return its version."""
+
+    @property
+    def builds(self) -> Builds:
+        """Its installed builds."""
+
+    def as_staged(self) -> "Engine":
+        """Return the engine as it is once the staged build is the current one."""
 
     def identify(self) -> str:
         """Return what changes with the version that starts next."""
@@ -477,16 +485,22 @@ class Workload(OptionsHere, Protocol):
         """Make the machine's etcd this unit's, and clear away what a former unit left."""
 
     def install(self, engine: str, supplies: Supplies) -> str:
-        """Install the engine of that name if it is not there; return its version."""
+        """Stage the engine of that name; return its version. Only a first one is current at once."""
 
     def read_version(self, engine: str) -> str:
         """Return the version that starts next; empty for none."""
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
-        """Make the files on disk say what is wanted, without touching the running engine."""
+        """Write certificates and scripts. A new configuration waits for the next step that starts."""
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         """Return what the engine does and what its data directory holds."""
+
+    def check_requests(self) -> None:
+        """Find out whether this member answers with internal errors; `inspect` then says so."""
+
+    def probe_members(self, view: ClusterView) -> Mapping[str, str]:
+        """Return the internal errors with which members answer harmless requests, by their names."""
 
     def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         """Ask the members how the cluster is: at these members' addresses, and where members were before."""

@@ -9,6 +9,7 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.engines import install
+from etcd_charm.workload.engines.builds import COMPLETE_MARK, CURRENT, Builds
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
@@ -29,22 +30,30 @@ class RaftkvEngine(Engine):
     feeds_watchdog = True
     keeps_v2_in_snapshot = True
 
-    def __init__(self, paths: Paths) -> None:
+    def __init__(self, paths: Paths, link: str = CURRENT) -> None:
         self._paths = paths
+        self._link = paths.engines / link
+
+    @property
+    def builds(self) -> Builds:
+        return Builds(self._paths.engines)
+
+    def as_staged(self) -> "RaftkvEngine":
+        return RaftkvEngine(self._paths, self.builds.staged.name)
 
     def install(self, supplies: Supplies) -> str:
         return install.install_engine(self._paths, supplies.files.get("raftkv"))
 
     def identify(self) -> str:
-        return str(self._paths.engine.resolve())
+        return str(self._link.resolve())
 
     @property
     def mark(self) -> Path:
-        return self._paths.engine / install.COMPLETE_MARK
+        return self._link / COMPLETE_MARK
 
     @property
     def program(self) -> Path:
-        return self._paths.engine / "bin/raftkvd"
+        return self._link / "bin/raftkvd"
 
     @property
     def environment(self) -> Mapping[str, str]:
@@ -71,14 +80,14 @@ class RaftkvEngine(Engine):
         Raises:
             host.ProgramFailed: with the tool's last line.
         """
-        tool = self._paths.engine / "bin/raftkvctl"
+        tool = self._link / "bin/raftkvctl"
         arguments = order.list_arguments(read_revision(tool, order.database))
         host.run_program(
             [str(tool), "snapshot", "restore", *arguments], timeout_s=RESTORE_TIMEOUT_S
         )
 
     def read_position(self, data: Path) -> LogPosition:
-        tool = str(self._paths.engine / "bin/raftkvctl")
+        tool = str(self._link / "bin/raftkvctl")
         found = json.loads(host.run_program([tool, "inspect", str(data)]))
         return LogPosition(int(found["lastTerm"]), int(found["lastIndex"]))
 

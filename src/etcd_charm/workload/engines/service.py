@@ -6,6 +6,7 @@ that it starts may itself set the next one.
 """
 
 import contextlib
+import enum
 import json
 import os
 import re
@@ -21,6 +22,10 @@ START_WAIT_S = 30.0
 """Recovery of a large data directory takes longer; a timer looks again then."""
 LOAD_WAIT_S = 900.0
 """For a start that no later hook can go on with: reading the largest quota from a slow disk."""
+STUCK_S = 60
+"""Machines that boot together have found each other by then."""
+CRASHES = 2
+"""So many restarts by systemd, and a young process, are a loop."""
 POLL_S = 0.2
 LAST_WORDS_CHARS = 200
 """A status has one line."""
@@ -44,6 +49,15 @@ _GO_FRAME = re.compile(r"\.go:\d+( \+0x[0-9a-f]+)?$")
 _GO_ENDS = ("panic: ", "fatal error: ")
 
 
+class Start(enum.Enum):
+    """How far a start has come."""
+
+    READY = "ready"
+    UNDER_WAY = "under way"
+    STUCK = "not ready after a long time"
+    CRASHED = "ended before it was ready"
+
+
 class Service:
     """One systemd service: the engine under its own name."""
 
@@ -58,11 +72,24 @@ class Service:
         """Whether the engine has notified systemd that it serves clients."""
         return self._read_state() == "active"
 
-    def read_run(self) -> str:
-        """Return a text that is another one after each start, whoever has asked for it."""
+    def judge_start(self) -> Start:
+        """Return what keeps an engine that runs from being ready."""
+        try:
+            found = host.read_properties(self.name, "NRestarts", "ExecMainStartTimestampMonotonic")
+        except host.ProgramFailed:
+            return Start.UNDER_WAY
+        began_s = int(found.get("ExecMainStartTimestampMonotonic") or "0") / 1e6
+        if began_s and time.monotonic() - began_s >= STUCK_S:
+            return Start.STUCK
+        return Start.CRASHED if int(found.get("NRestarts") or "0") >= CRASHES else Start.UNDER_WAY
+
+    def has_outdated_libraries(self) -> bool:
+        """Whether an update of the system has replaced code that the engine's process runs."""
         with contextlib.suppress(host.ProgramFailed):
-            return host.read_properties(self.name, "InvocationID").get("InvocationID") or "none"
-        return "unknown"
+            return host.maps_replaced_code(
+                host.read_properties(self.name, "MainPID").get("MainPID", "0")
+            )
+        return False
 
     def read_start_progress(self) -> str:
         """Return what the engine says of a start that takes long, or that fails again and again.
@@ -104,11 +131,40 @@ class Service:
 
     def start(self) -> bool:
         """Start the engine; return whether it was ready within the bounded wait."""
+        self._order_start()
+        return self.wait_ready(START_WAIT_S)
+
+    def _order_start(self) -> None:
         host.enable_service(self.name)
         with contextlib.suppress(host.ProgramFailed):
             host.run_program(["systemctl", "reset-failed", self.name])
         host.run_program(["systemctl", "start", "--no-block", self.name])
-        return self.wait_ready(START_WAIT_S)
+
+    def restart_once(self, wait_s: float) -> Start:
+        """Stop and start the engine, and watch that one process until it is ready or has ended."""
+        host.stop_service(self.name)
+        self._order_start()
+        deadline_s = time.monotonic() + wait_s
+        while (start := self.read_first_start()) is Start.UNDER_WAY:
+            if time.monotonic() >= deadline_s:
+                return Start.STUCK
+            time.sleep(POLL_S)
+        return start
+
+    def read_first_start(self) -> Start:
+        """Return how the process is that the charm has started last.
+
+        Raises:
+            Retry: systemd does not answer.
+        """
+        try:
+            found = host.read_properties(self.name, "ActiveState", "SubState", "NRestarts", "Job")
+        except host.ProgramFailed as error:
+            raise Retry(f"systemd does not say whether {self.name} runs: {error}") from error
+        has_ended = found["ActiveState"] in ("inactive", "failed") and not found["Job"]
+        if has_ended or found["SubState"] == "auto-restart" or found["NRestarts"] != "0":
+            return Start.CRASHED
+        return Start.READY if found["ActiveState"] == "active" else Start.UNDER_WAY
 
     def wait_ready(self, wait_s: float) -> bool:
         """Wait for the engine to be ready, or to have ended.
@@ -192,12 +248,17 @@ def keep_files(
     """
     mark = paths.untold / name
     if is_due or not all(host.has_content(file, text) for file, (text, _) in files.items()):
-        host.write_file(mark, "", mode=0o644)
+        note_change(paths, name)
     for file, (text, mode) in files.items():
         host.write_file(file, text, mode=mode)
     if mark.exists():
         tell()
         mark.unlink()
+
+
+def note_change(paths: Paths, name: str) -> None:
+    """Set the mark that makes the next `keep_files` of that name tell systemd."""
+    host.write_file(paths.untold / name, "", mode=0o644)
 
 
 def is_enabled(file: Path, target: str) -> bool:

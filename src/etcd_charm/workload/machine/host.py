@@ -15,6 +15,7 @@ import json
 import os
 import platform
 import pwd
+import re
 import shutil
 import subprocess
 import sys
@@ -35,6 +36,9 @@ PROXY_VARIABLES = tuple(
     for spelling in (name, name.upper())
 )
 """How a machine names its proxy, which etcd would use among members too."""
+
+
+_REPLACED_CODE = re.compile(r" r-xp .* /(usr|lib)\S* \(deleted\)$")
 
 
 class ProgramFailed(Exception):  # noqa: N818 - a fact, and the message is the program's own
@@ -191,6 +195,15 @@ def runs_from(folder: Path) -> bool:
     return False
 
 
+def maps_replaced_code(pid: str) -> bool:
+    """Whether a process runs a program or a library of the system that an update has replaced."""
+    try:
+        lines = Path("/proc", pid, "maps").read_text(errors="replace").splitlines()
+    except OSError:  # it has ended
+        return False
+    return any(map(_REPLACED_CODE.search, lines))
+
+
 def list_addresses() -> frozenset[str]:
     """Return this machine's addresses; none if `ip` fails."""
     try:
@@ -209,7 +222,10 @@ def quote_for_systemd(word: str) -> str:
 
 @contextlib.contextmanager
 def run_beside(
-    arguments: Sequence[str], log: Path, environment: Mapping[str, str]
+    arguments: Sequence[str],
+    log: Path,
+    environment: Mapping[str, str],
+    stop_s: float = PROGRAM_TIMEOUT_S,
 ) -> Iterator[Callable[[], bool]]:
     """Run a member while the block runs; give what says whether it still does."""
     direct = {name: text for name, text in os.environ.items() if name not in PROXY_VARIABLES}
@@ -226,7 +242,7 @@ def run_beside(
         finally:
             process.terminate()
             try:
-                process.wait(PROGRAM_TIMEOUT_S)
+                process.wait(stop_s)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()

@@ -65,8 +65,14 @@ class Memory:
     """Which engine this machine runs: the data is of its kind."""
     first_start: FirstStart | None = None
     started_with: str = ""
-    outdated_run: str = ""
-    """The run of the engine during which its files were changed; see `Service.read_run`."""
+    failed_build: str = ""
+    """The staged build of the engine that has failed here, in which attempt, and why."""
+    failed_attempt: int = 0
+    failure: str = ""
+    internal_errors: int = 0
+    """How many the engine had counted at the last look."""
+    internal_error: str = ""
+    """What it then answered to requests of the charm's own."""
     founded_token: str = ""
     has_left: bool = False
     absences: dict[str, int] = field(default_factory=dict)

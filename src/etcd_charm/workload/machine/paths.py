@@ -111,6 +111,20 @@ class Paths:
         """Return the file of a systemd service."""
         return self.root / f"etc/systemd/system/{service}.service"
 
+    def find_trial_file(self, service: str) -> Path:
+        """Return the drop-in that starts the staged engine. No reboot keeps it."""
+        return self.root / f"run/systemd/system/{service}.service.d/trial.conf"
+
+    @property
+    def trial_config(self) -> Path:
+        """The configuration that goes with that drop-in."""
+        return self.root / "run/etcd-charm/etcd.conf.yml"
+
+    @property
+    def needrestart(self) -> Path:
+        """What keeps needrestart from restarting members after an update of the system."""
+        return self.root / "etc/needrestart/conf.d/etcd-charm.conf"
+
     @property
     def var(self) -> Path:
         """State of this unit."""

@@ -1,0 +1,161 @@
+"""Rolling out a new engine: who is next, and when the rollout halts.
+
+| who | sees | does |
+|---|---|---|
+| each unit | a new charm or resource | stages the engine beside the present one, and shows that |
+| Juju leader | all units show the same build | names the unit that is next: followers first |
+| that unit | its name, and its turn to restart | tests the engine, tries it, and keeps it or returns |
+| Juju leader | that unit has upgraded | names the next one, unless it is to pause |
+| Juju leader | that unit shows a failure | names no other: the operator rolls back or tries again |
+
+Naming a unit only orders the rollout. The lock is the turn to restart; see `rollout`.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
+from etcd_charm.cluster.facts import Facts, Refresh, UnitName, Upgrade, number_of
+from etcd_charm.cluster.steps import UpgradeMember
+
+FROM_CHARM = "charm-"
+FROM_BUNDLE = "bundle-"
+"""How the names of raftkv's builds begin."""
+
+
+def find_refresh(facts: Facts) -> Refresh:
+    """Return the record of the build that is staged here; a blank one if the leader has none."""
+    build, record = facts.engine.upgrade.staged, facts.refresh
+    return record if record is not None and record.build == build else Refresh(build)
+
+
+def list_upgrades(facts: Facts) -> dict[UnitName, Upgrade]:
+    """Return the engines of the units that stay and have shown themselves."""
+    shown = {peer.unit: peer.upgrade for peer in facts.peers if peer.peer_url}
+    shown[facts.unit] = facts.engine.upgrade
+    return {unit: shown[unit] for unit in sorted(shown) if unit in facts.units_alive}
+
+
+def list_pending(facts: Facts) -> list[UnitName]:
+    """Return the units that have yet to upgrade."""
+    return [unit for unit, upgrade in list_upgrades(facts).items() if upgrade.is_pending]
+
+
+def list_failures(facts: Facts) -> dict[UnitName, Upgrade]:
+    """Return the units on which the build that is staged here has failed in the present attempt."""
+    record = find_refresh(facts)
+    return {
+        unit: upgrade
+        for unit, upgrade in list_upgrades(facts).items()
+        if upgrade.failure and upgrade.staged == record.build and upgrade.attempt >= record.attempt
+    }
+
+
+def is_paused(facts: Facts) -> bool:
+    """Whether the rollout waits for `resume-refresh` after a unit that has upgraded."""
+    record, pending = find_refresh(facts), list_pending(facts)
+    if not pending or record.unit in pending or record.begun <= record.resumed:
+        return False
+    policy = facts.settings.refresh_pause
+    return policy == "all" or (policy == "first" and not record.resumed)
+
+
+def decide_refresh(facts: Facts) -> Refresh | str | None:
+    """Return what the Juju leader records: the next unit, an empty text for the end, or nothing."""
+    shown = list_upgrades(facts)
+    if not facts.is_leader or len({upgrade.staged for upgrade in shown.values()}) != 1:
+        return None  # the refresh has not reached all units yet
+    record, pending = find_refresh(facts), list_pending(facts)
+    if not pending:
+        return "" if facts.refresh is not None and not _has_failure(shown) else None
+    if record.unit in pending or list_failures(facts) or is_paused(facts):
+        return None
+    if set(facts.internal_errors) - set(pending) and not record.skips_checks:
+        return None  # an upgraded member has begun to fail since its check
+    unit = min(pending, key=lambda unit: _rank(facts, unit))
+    return replace(record, unit=unit, begun=record.begun + 1)
+
+
+def _has_failure(shown: dict[UnitName, Upgrade]) -> bool:
+    return any(upgrade.failure for upgrade in shown.values())
+
+
+def _rank(facts: Facts, unit: UnitName) -> tuple[bool, bool, int]:
+    """Members that take no part go first, because all others wait for them. The Raft leader is last."""
+    view = facts.view
+    member = view.find(unit, "") if view else None
+    if view is None or member is None:
+        return True, True, -number_of(unit)
+    return member.takes_part, member.member_id == view.leader_id, -number_of(unit)
+
+
+def make_upgrade(facts: Facts) -> UpgradeMember:
+    """Return the step with all checks that the cluster allows at this moment."""
+    record, view, own = find_refresh(facts), facts.view, facts.member
+    is_checked = not record.skips_checks
+    can_serve = (
+        facts.engine.is_running
+        and view is not None
+        and view.has_quorum
+        and (view.standby is None or view.standby.phase == "following")
+        and own is not None
+        and not own.is_learner
+    )
+    must_serve = is_checked and (can_serve or facts.engine.upgrade.is_on_trial)
+    return UpgradeMember(record.attempt, is_checked, must_serve)
+
+
+def describe_rollback(application: str, upgrade: Upgrade) -> str:
+    """Return the command that makes the current build the staged one again."""
+    version, attach = upgrade.current_version, f"juju attach-resource {application}"
+    if upgrade.current.startswith(FROM_BUNDLE):
+        return f"{attach} raftkv=<bundle of {version}>"
+    if not upgrade.current.startswith(FROM_CHARM):
+        return f"{attach} etcd=<etcd {version}>"
+    if upgrade.staged.startswith(FROM_BUNDLE):
+        return f"{attach} raftkv=<empty file>"
+    return f"juju refresh {application} --path <charm of {version}>"
+
+
+def _describe_failure(unit: UnitName, upgrade: Upgrade) -> Condition:
+    text = f"upgrade to {upgrade.staged_version} failed on {unit} ({upgrade.failure})"
+    if not upgrade.is_pending:
+        return Code.UPGRADE_FAILED.report(
+            f"{text}, and the former engine refuses the data",
+            "upgrade to a corrected version, or restore a snapshot into a new application",
+        )
+    rollback = describe_rollback(unit.partition("/")[0], upgrade)
+    return Code.UPGRADE_FAILED.report(
+        f"{text}, which stays on {upgrade.current_version}", f"roll back with {rollback}"
+    )
+
+
+def list_unit_conditions(facts: Facts) -> Iterator[Condition]:
+    """Yield what a unit says of its own engine."""
+    own = facts.engine.upgrade
+    if facts.unit in list_failures(facts):
+        yield _describe_failure(facts.unit, own)
+    elif own.is_pending:
+        text = f"upgrade to {own.staged_version} pending"
+        yield Code.CHANGE_PENDING.report(text, retry_after_s=RECHECK_S)
+
+
+def list_app_conditions(facts: Facts) -> Iterator[Condition]:
+    """Yield how far the rollout is."""
+    failures, pending, shown = list_failures(facts), list_pending(facts), list_upgrades(facts)
+    for unit, upgrade in failures.items():
+        yield _describe_failure(unit, upgrade)
+    if failures or not pending:
+        return
+    former = shown[pending[0]]
+    done = sum(one.staged == former.staged and not one.is_pending for one in shown.values())
+    progress = f"{former.staged_version} ({done} of {len(shown)} units done)"
+    if not is_paused(facts):
+        yield Code.UPGRADING.report(f"upgrading to {progress}")
+        return
+    application = facts.unit.partition("/")[0]
+    yield Code.UPGRADE_PAUSED.report(
+        f"paused the upgrade to {progress}",
+        f"check {find_refresh(facts).unit}, then juju run {application}/leader resume-refresh, or "
+        f"roll back with {describe_rollback(application, former)}",
+    )

@@ -1,0 +1,86 @@
+"""The builds of one engine on a machine: a directory for each, and two links.
+
+`current` is the build that is known to work, and the one that systemd starts at boot. `staged` is the one
+that the charm or a resource asks for. It becomes `current` only after it has passed its checks.
+"""
+
+import json
+import shutil
+from pathlib import Path
+from typing import Final
+
+from etcd_charm.workload.machine import host
+
+CURRENT: Final = "current"
+STAGED: Final = "staged"
+COMPLETE_MARK: Final = "complete"
+"""Written last: a directory without it is a half-made one and is made again."""
+SYNC_TIMEOUT_S: Final = 900.0
+"""It takes along whatever else waits for that disk."""
+
+
+def is_complete(target: Path) -> bool:
+    """Whether the directory of a build is whole. A loss of power may have left an empty mark."""
+    mark = target / COMPLETE_MARK
+    return mark.is_file() and mark.stat().st_size > 0
+
+
+def mark_complete(target: Path, version: str) -> None:
+    """Say that the directory of a build is whole, once all of it is on the disk."""
+    host.run_program(["sync", "-f", str(target)], timeout_s=SYNC_TIMEOUT_S)
+    host.write_file(target / COMPLETE_MARK, json.dumps({"version": version}) + "\n", mode=0o644)
+
+
+def read_version(target: Path) -> str:
+    """Return the version of a build; empty if it is not whole."""
+    if not is_complete(target):
+        return ""
+    return str(json.loads((target / COMPLETE_MARK).read_text())["version"])
+
+
+class Builds:
+    """The directory that holds the builds."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    @property
+    def current(self) -> Path:
+        """The directory of the current build."""
+        return (self._root / CURRENT).resolve()
+
+    @property
+    def staged(self) -> Path:
+        """The directory of the staged build, or of the current one if there is none."""
+        link = self._root / STAGED
+        return link.resolve() if is_complete(link) else self.current
+
+    def stage(self, target: Path) -> None:
+        """Make a build the next one, and delete those that nothing needs any more.
+
+        A process needs its own build to the end, for modules that it loads late.
+        """
+        self._link(STAGED, target)
+        if not is_complete(self.current):
+            self.activate()
+        for mark in list(self._root.glob(f"*/{COMPLETE_MARK}")):
+            build = mark.parent
+            if build.resolve() not in (self.current, self.staged) and not host.runs_from(build):
+                shutil.rmtree(build)
+
+    def unstage(self) -> None:
+        """Stay with the current build."""
+        (self._root / STAGED).unlink(missing_ok=True)
+
+    def activate(self) -> None:
+        """Make the staged build the current one."""
+        self._link(CURRENT, self.staged)
+
+    def _link(self, name: str, target: Path) -> None:
+        link, fresh = self._root / name, self._root / f".{name}"
+        if link.is_symlink() and link.resolve() == target.resolve():
+            return
+        fresh.unlink(missing_ok=True)
+        fresh.symlink_to(target.name)
+        fresh.replace(link)
+        host.sync_path(self._root)

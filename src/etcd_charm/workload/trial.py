@@ -1,0 +1,174 @@
+"""Trying the staged engine: first on a scratch directory, then as this unit's member.
+
+The member on trial is started by a drop-in below /run, so a reboot at any moment brings back the current
+engine with the configuration that it had. The whole trial lies within one hook and one turn to restart.
+"""
+
+import json
+import time
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.facts import Upgrade
+from etcd_charm.cluster.settings import Settings
+from etcd_charm.workload import probes
+from etcd_charm.workload.backups.restoring import Machine, find_ports, open_scratch_folder
+from etcd_charm.workload.engines import service
+from etcd_charm.workload.engines.builds import read_version
+from etcd_charm.workload.engines.config_files import Rendered
+from etcd_charm.workload.engines.interface import Engine, Supplies
+from etcd_charm.workload.engines.service import Start
+from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.paths import USER
+from etcdwire.data_classes import frozen
+
+SCRATCH_START_S: Final = 60.0
+START_S: Final = 90.0
+START_S_PER_GIB: Final = 120.0
+"""A member reads its data before it serves, maybe from a slow disk."""
+SERVE_S: Final = 30.0
+"""For a member that is ready to find its leader and catch up."""
+ROUNDS: Final = 3
+"""So many times in a row it has to answer all probes."""
+PAUSE_S: Final = 1.0
+
+
+@frozen
+class Verdict:
+    """What a trial has shown."""
+
+    failure: str = ""
+    has_started: bool = True
+
+
+def stage(engine: Engine, supplies: Supplies, file: MemoryFile) -> str:
+    """Install an engine beside the current one; return its version.
+
+    Raises:
+        NeedsOperator: it cannot be installed. What was staged before is not asked for any more.
+    """
+    try:
+        version = engine.install(supplies)
+    except NeedsOperator:
+        engine.builds.unstage()
+        raise
+    memory = file.load()
+    if memory.force_alone:  # adopted data that does not start may need this very build
+        engine.builds.activate()
+    if memory.failed_build not in ("", engine.builds.staged.name):
+        file.change(failed_build="", failed_attempt=0, failure="")
+    return version
+
+
+def read_upgrade(machine: Machine) -> Upgrade:
+    """Return the current and the staged build, and how the staged one has fared."""
+    memory, builds = machine.memory.load(), machine.engine.builds
+    has_failed = memory.failed_build == builds.staged.name
+    return Upgrade(
+        builds.current.name,
+        read_version(builds.current),
+        builds.staged.name,
+        read_version(builds.staged),
+        is_on_trial=is_under_way(machine),
+        failure=memory.failure if has_failed else "",
+        attempt=memory.failed_attempt if has_failed else 0,
+    )
+
+
+def run_preflight(machine: Machine, settings: Settings) -> str:
+    """Run the staged engine as a cluster of one on loopback; return what is wrong with it."""
+    engine = machine.engine.as_staged()
+    client_url, peer_url = (f"http://127.0.0.1:{port}" for port in find_ports(2))
+    with open_scratch_folder(machine.paths.var) as folder:
+        config = {
+            "name": "preflight",
+            "data-dir": str(folder / "data"),
+            "listen-client-urls": client_url,
+            "advertise-client-urls": client_url,
+            "listen-peer-urls": peer_url,
+            "initial-advertise-peer-urls": peer_url,
+            "initial-cluster": f"preflight={peer_url}",
+            "log-level": "warn",
+            **engine.list_options(replace(settings, audit_log="off")),
+        }
+        file, log = folder / "preflight.yml", folder / "log"
+        file.write_text(json.dumps(config))
+        command = [str(engine.program), "--config-file", str(file)]
+        with host.run_beside(command, log, engine.environment, stop_s=probes.CALL_S) as is_alive:
+            deadline_s = time.monotonic() + SCRATCH_START_S
+            while not probes.has_leader(client_url):
+                if not is_alive():
+                    reason = service.find_reason(log.read_text(errors="replace"))
+                    return f"it does not start: {reason[: service.LAST_WORDS_CHARS]}"
+                if time.monotonic() >= deadline_s:
+                    return f"it does not answer within {SCRATCH_START_S:.0f} s"
+                time.sleep(service.POLL_S)
+            return str(probes.exercise(client_url) or "")
+
+
+def begin(machine: Machine, files: Rendered, staged_config: str) -> None:
+    """Let the member's next start use the staged engine, until `end` or a reboot."""
+    paths, name = machine.paths, machine.engine.service
+    host.ensure_directory(paths.trial_config.parent, mode=0o755)
+    host.write_file(paths.trial_config, staged_config, mode=0o640, group=USER)
+    command = f"{machine.engine.as_staged().program} --config-file {paths.trial_config}"
+    units = {
+        paths.find_trial_file(name): (f"[Service]\nExecStart=\nExecStart={command}\n", 0o644),
+        paths.find_unit_file(name): (files.unit_file, 0o644),
+    }
+    service.keep_files(paths, "engine", units, service.reload_units)
+
+
+def is_under_way(machine: Machine) -> bool:
+    """Whether the staged engine is the one that systemd starts."""
+    return machine.paths.find_trial_file(machine.engine.service).exists()
+
+
+def end(machine: Machine) -> None:
+    """Let the member's next start use the current engine."""
+    if is_under_way(machine):
+        service.note_change(machine.paths, "engine")
+        machine.paths.find_trial_file(machine.engine.service).unlink()
+        service.keep_files(machine.paths, "engine", {}, service.reload_units)
+
+
+def judge(machine: Machine, url: str, *, must_serve: bool, takes_writes: bool) -> Verdict:
+    """Restart the member, and see whether it stays up and serves at a URL."""
+    wait_s = _estimate_start_s(machine.paths.data) if must_serve else service.START_WAIT_S
+    start = machine.service.restart_once(wait_s)
+    if start is Start.CRASHED:
+        return Verdict(
+            f"it does not start: {machine.service.read_last_words()}", has_started=False
+        )
+    if not must_serve:
+        return Verdict()
+    if start is Start.STUCK:
+        return Verdict(f"it is not ready within {wait_s:.0f} s")
+    deadline_s, passed = time.monotonic() + SERVE_S, 0
+    while passed < ROUNDS:
+        time.sleep(PAUSE_S)
+        fault = probes.check_member(url, machine.admin.tls, takes_writes=takes_writes)
+        if machine.service.read_first_start() is Start.CRASHED:
+            return Verdict(f"it crashed: {machine.service.read_last_words()}")
+        if fault is not None and (fault.is_internal or time.monotonic() >= deadline_s):
+            return Verdict(str(fault))
+        passed = 0 if fault else passed + 1
+    return Verdict()
+
+
+def go_back(machine: Machine) -> bool:
+    """Restart the member with the current engine; return whether that takes the data."""
+    end(machine)
+    return machine.service.restart_once(_estimate_start_s(machine.paths.data)) is not Start.CRASHED
+
+
+def _estimate_start_s(data: Path) -> float:
+    size_bytes = 0
+    for path in data.resolve().rglob("*"):
+        with suppress(OSError):  # the member deletes old segments of its log
+            size_bytes += path.stat().st_size
+    return START_S + START_S_PER_GIB * size_bytes / (1 << 30)
