@@ -25,6 +25,7 @@ from pathlib import Path
 
 import yaml
 from pack_archive import EXECUTABLES, write_bundle, write_charm
+from pack_release import RELEASE, name_release, stamp_release
 from pack_sbom import NAME as SBOM
 from pack_sbom import make_sbom
 from pack_wheels import MACHINES, MINORS, Pin, WheelCache, read_lock, unpack_wheel
@@ -178,11 +179,13 @@ class Packer:
         """Write the charm `etcd`, and the engine in it as files of their own."""
         self.assemble_etcd(etcd)
         self._write(etcd, dist / f"etcd{suffix}.charm")
+        keep_release(dist / f"etcd{suffix}.charm")
         drop_endpoints(etcd / "metadata.yaml", LATER_ENDPOINTS)
         self._write(etcd, dist / f"etcd-upgrade{suffix}.charm")
         wheels = sorted((etcd / "engine").glob("*.whl"))
         bundle = dist / f"raftkv-engine{suffix}.tar.gz"
         write_bundle(wheels, bundle)
+        keep_release(bundle)
         self._say(f"{bundle.name}: {bundle.stat().st_size >> 20} MiB")
         for old in dist.glob("*.whl"):
             old.unlink()
@@ -207,6 +210,8 @@ class Packer:
             (target / name).chmod(0o755)
         for package in CHARM_PACKAGES:
             copy_tree(ROOT / "src" / package, target / "src" / package)
+        (target / RELEASE).write_text(stamp_release())
+        (target / "version").write_text(f"{name_release()}\n")  # Juju shows it as charm-version
         copy_tree(ROOT / "lib/charms/etcd", target / "lib/charms/etcd")
         copy_tree(ROOT / "templates", target / "templates", suffixes=(".j2",))
         for name, suffix in MONITORING.items():
@@ -278,6 +283,14 @@ class Packer:
             digest.update(wheel.name.encode() + hashlib.sha256(wheel.read_bytes()).digest())
         (target / "digest").write_text(digest.hexdigest()[:12] + "\n")
         return own, pins
+
+
+def keep_release(file: Path) -> None:
+    """Give a packed file a second name with its version, which no later release overwrites."""
+    stem, _, ending = file.name.partition(".")
+    kept = file.with_name(f"{stem}-{name_release()}.{ending}")
+    kept.unlink(missing_ok=True)
+    kept.hardlink_to(file)
 
 
 def merge_trees(trees: dict[str, Path], target: Path) -> None:

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
 
+from pack_release import RELEASE, stamp_release
 from pip._vendor.packaging.markers import Marker
 from pip._vendor.packaging.utils import parse_wheel_filename
 
@@ -189,7 +190,7 @@ class WheelCache:
             sources += [
                 path for path in files if path.is_file() and path.suffix in PACKED_SUFFIXES
             ]
-        digest = hashlib.sha256()
+        digest = hashlib.sha256(stamp_release().encode())
         for path in sorted(sources):
             digest.update(f"{path.relative_to(root)}\n".encode() + path.read_bytes())
         target = self._directory / f"project-{digest.hexdigest()[:16]}"
@@ -202,6 +203,9 @@ class WheelCache:
                     place.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copyfile(path, place)
                     place.chmod(0o644)
+                (copy / RELEASE).parent.mkdir(exist_ok=True)  # each wheel reads its version there
+                (copy / RELEASE).write_text(stamp_release())
+                (copy / RELEASE).chmod(0o644)
                 wheels = Path(directory) / "wheels"
                 run_pip(
                     "wheel", "--quiet", "--no-deps", "--no-build-isolation",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 import time
 import warnings
@@ -10,17 +11,25 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from etcdwire.data_classes import frozen
+from etcdwire.release import FULL_VERSION
 from kvclient import Client, ClientTLS, Unavailable
 from kvclient.connections.endpoints import has_scheme, split_endpoints
+from raftkv.api.versions import API_VERSION
 from raftkv.server.settings.flag_values import is_duration
 from raftkv.server.settings.flag_values import parse_duration_s as parse_go_duration_s
 from raftkvctl.streams import would_block
 
-VERSION: Final = "raftkvctl version: 0.1.0\nAPI version: 3.7"
+VERSION: Final = f"raftkvctl version: {FULL_VERSION}\nAPI version: 3.7"
 
 
 NOTICE_AFTER_S: Final = 0.7
 """Of retries: a member that was started by the line before needs less."""
+
+
+def describe_version() -> str:
+    """Return the versions. Linked as ``etcdctl``, it begins with the line that scripts read."""
+    is_linked = os.path.basename(sys.argv[0]) == "etcdctl"  # noqa: PTH119 - pathlib loads slowly
+    return f"etcdctl version: {API_VERSION}\n{VERSION}" if is_linked else VERSION
 
 
 class PrintVersion(argparse.Action):
@@ -31,7 +40,7 @@ class PrintVersion(argparse.Action):
 
     def __call__(self, parser: argparse.ArgumentParser, *_: object) -> None:
         """Print versions and end the process."""
-        print(VERSION)
+        print(describe_version())
         parser.exit()
 
 

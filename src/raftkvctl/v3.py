@@ -17,7 +17,7 @@ from kvclient import Client
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
 from raftkvctl.keys import requests
-from raftkvctl.options import VERSION, Options, UsageError, connect
+from raftkvctl.options import Options, UsageError, connect, describe_version
 
 Command = Callable[[Options, argparse.Namespace], int]
 
@@ -225,5 +225,5 @@ def _options(common: argparse.ArgumentParser) -> int:
 
 def _version(options: Options, arguments: argparse.Namespace) -> int:
     del options, arguments
-    print(VERSION)
+    print(describe_version())
     return 0

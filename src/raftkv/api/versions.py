@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from typing import Final
 
-PROGRAM_VERSION: Final = "0.1.0"
+from etcdwire.release import FULL_VERSION
+
+PROGRAM_VERSION: Final = FULL_VERSION
 """Of raftkvd itself."""
 API_VERSION: Final = "3.7.4"
 CLUSTER_VERSION: Final = "3.7.0"

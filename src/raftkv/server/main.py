@@ -84,6 +84,8 @@ def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> i
         return run_grpc_proxy(arguments[1:])
     question = flags.find_question(arguments)
     if question == "version":
+        if os.path.basename(sys.argv[0]) == "etcd":  # noqa: PTH119 - scripts read etcd's first line
+            print(f"etcd Version: {API_VERSION}")
         print(f"raftkvd Version: {PROGRAM_VERSION} (etcd API level {API_VERSION})")
         print(f"Python: {sys.version.split()[0]}")
         return 0

@@ -16,7 +16,8 @@ PACK = """
 import sys
 from pathlib import Path
 sys.path.insert(0, "tools")
-import pack, pack_archive
+import pack, pack_archive, pack_release
+pack_release.read_commit = lambda: sys.argv[1]  # the copy has no history
 packer = pack.Packer(pack.find_arch(), pack.WheelCache(Path(".cache/pack")))
 packer.assemble_etcd(Path("unpacked"))
 pack_archive.write_charm(Path("unpacked"), Path("etcd.charm"))
@@ -33,7 +34,7 @@ sys.exit(str(JsonStrictValidator(SchemaVersion.V1_6).validate_str(sys.stdin.read
 """
 
 
-def pack(folder: Path) -> Path:
+def pack(folder: Path, commit: str) -> Path:
     """Pack a copy of the sources, as git has them here, with what was fetched before."""
     listed = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.run(listed, cwd=ROOT, capture_output=True, check=True).stdout.decode()
@@ -45,7 +46,7 @@ def pack(folder: Path) -> Path:
     for fetched in (ROOT / ".cache/pack").iterdir():
         if not fetched.name.startswith("project-"):
             (folder / ".cache/pack" / fetched.name).symlink_to(fetched)
-    subprocess.run([sys.executable, "-c", PACK], cwd=folder, umask=0o077, check=True)
+    subprocess.run([sys.executable, "-c", PACK, commit], cwd=folder, umask=0o077, check=True)
     return folder / "etcd.charm"
 
 
@@ -59,7 +60,9 @@ def charm() -> Path:
 
 @pytest.mark.long
 def test_the_same_sources_give_the_same_bytes(charm: Path, tmp_path: Path) -> None:
-    other = pack(tmp_path / "some/where/else")
+    with zipfile.ZipFile(charm) as archive:
+        commit = archive.read("version").decode().strip().partition("+")[2]
+    other = pack(tmp_path / "some/where/else", commit)
     hashes = {hashlib.sha256(path.read_bytes()).hexdigest() for path in (charm, other)}
     assert len(hashes) == 1
     dispatch = other.parent / "unpacked/dispatch"

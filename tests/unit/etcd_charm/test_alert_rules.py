@@ -17,6 +17,7 @@ BEYOND = {
     "etcd_network_peer_round_trip_time_seconds_bucket",
     "etcd_network_known_peers",  # these two from 3.6 on
     "etcd_debugging_server_alarms",
+    "raftkv_build_info",
     "raftkv_cluster_level",  # tells the engines apart
 }
 

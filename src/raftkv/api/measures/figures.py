@@ -187,6 +187,8 @@ class PeerFigures:
     probes: Histogram = field(default_factory=lambda: Histogram(ROUND_TRIP_BUCKETS_S))
     samples: deque[tuple[float, float]] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
     """(when, seconds of a round trip), the newest last; when is wall-clock seconds."""
+    version: str = ""
+    """As it said when it was last reached; the first releases say none."""
     sent_bytes: int = 0
     received_bytes: int = 0
     send_failures: int = 0

@@ -15,6 +15,7 @@ from typing import Final
 from etcdwire.data_classes import frozen
 from etcdwire.errors import CODE_NAMES, Code
 from etcdwire.messages import AlarmType
+from etcdwire.release import COMMIT, VERSION
 from raftkv.api.host import Host, list_reached
 from raftkv.api.measures.figures import Histogram
 from raftkv.api.v3.watch import WatchStream
@@ -305,6 +306,8 @@ def _labelled(host: Host) -> Iterator[str]:
     yield f'etcd_server_id{{server_id="{host.member_id:x}"}} 1'
     yield from _head("etcd_server_version", "gauge", "The API level served, as a label.")
     yield f'etcd_server_version{{server_version="{API_VERSION}"}} 1'
+    yield from _head("raftkv_build_info", "gauge", "The engine's version and commit, as labels.")
+    yield f'raftkv_build_info{{commit="{COMMIT}",version="{VERSION}"}} 1'
     yield from _head("etcd_cluster_version", "gauge", "The cluster's API level, as a label.")
     level = API_VERSION.rpartition(".")[0]
     yield f'etcd_cluster_version{{cluster_version="{level}"}} 1'

@@ -123,6 +123,10 @@ def describe(host: Host) -> dict[str, Any]:
             "trouble": "" if member_id == host.member_id else host.peer_trouble(member_id),
             "silentSince": figures.activity.silent_since.get(member_id, 0),
         }
+        if member_id == host.member_id:
+            row["version"] = PROGRAM_VERSION
+        elif member_id in figures.peers:
+            row["version"] = figures.peers[member_id].version
         if member_id in progress:
             row["match"] = progress[member_id].match
         members.append(row)

@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol, cast
 from urllib.parse import urlsplit
 
 from etcdwire.own_services.samples import UNACKNOWLEDGED_MS
+from etcdwire.release import FULL_VERSION
 from raftkv.api.measures.figures import Figures
 from raftkv.backend.pages import FORM
 from raftkv.raft.messages import Append, Commit, Heartbeat, Message
@@ -287,6 +288,7 @@ class PeerLink(asyncio.Protocol):
             answer = {"error": _describe_level(level, self._host)}
         if answer.get("ok"):
             self.level = level
+            self._figures.version = str(answer.get("version", ""))
             self.takes_pages = answer.get("pages") == FORM
             self._is_accepted = True
             self._is_broken = False
@@ -578,6 +580,7 @@ class PeerConnection(asyncio.Protocol):
         introduction = read_json(line)
         problem = self._check(introduction)
         answer: dict[str, Any] = {"ok": True, "level": LEVEL, "pages": FORM}
+        answer["version"] = FULL_VERSION
         if not problem and introduction.get("kind") == "snapshot":
             try:
                 named = introduction.get("snapshot", {})

@@ -63,6 +63,7 @@ function describe(state, member) {
   }
   const facts = [];
   if (isHere) facts.push("this page");
+  if (member.version) facts.push(member.version);
   if (member.trouble) {
     if (member.silentSince) facts.push(`since ${clock(member.silentSince)}`);
     facts.push(member.trouble.replace(/^cannot reach peer .*?: (?=\D)/, "").replace(/\[Errno \d+\] /, ""));
