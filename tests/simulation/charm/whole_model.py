@@ -27,6 +27,7 @@ from etcd_charm.cluster.members.restore import GATHER_S
 from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.reconcile.relations import bags
+from etcd_charm.workload.engines.interface import Workload
 from tests.kit.charm_facts import make_facts
 from tests.simulation.charm.actors import BROKEN, AppBag, Unit
 from tests.simulation.charm.cluster_model import Cluster
@@ -198,11 +199,11 @@ class WholeModel(Machines):
         self.units[name] = actor
         machine = self.machine(self, actor, self.folder)
         machine.taken_ports = {8080} if self.rng.random() < 0.3 else set()
-        goal_state = self.goal_state
+        goal_state, open_workload = self.goal_state, self.open_workload
 
         class CharmUnderTest(self.charm):  # type: ignore[misc,name-defined]
-            def make_workload(self) -> WholeMachine:
-                return machine
+            def make_workload(self) -> Workload:
+                return open_workload(machine)
 
             def make_goal_state(self) -> FakeGoalState:
                 return goal_state
@@ -219,6 +220,10 @@ class WholeModel(Machines):
         if self.leader is None:
             self._lead(name)
         self._tell_goal_state()
+
+    def open_workload(self, machine: WholeMachine) -> Workload:
+        """Return what one hook works with."""
+        return machine
 
     def remove_unit(self, name: UnitName) -> None:
         actor, agent = self.units[name], self.agents[name]

@@ -1,0 +1,239 @@
+"""Upgrades on machines, under a writer: broken engines, reboots, pauses, and the last release.
+
+`tests/simulation/charm/test_upgrades.py` tells the same stories in seconds. `FORMER_CHARM` names a packed
+charm of the last release, which is otherwise packed from this repository's history.
+"""
+
+import io
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tarfile
+import zipfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import jubilant
+import pytest
+
+from etcdwire.release import VERSION
+from tests.integration.etcd.conftest import ETCD, ROOT, open_model
+from tests.integration.etcd.stories import Keys, list_endpoints
+from tests.integration.etcd.test_engine_etcd import find_program
+from tests.kit.waiting import wait_for
+from tests.kit.writer import ContinuousWriter
+
+pytestmark = [pytest.mark.integration, pytest.mark.long]
+
+LAST_RELEASE = "a9408a65"
+AS_MEMBER = "'etcd.conf.yml' in ' '.join(__import__('sys').argv)"
+PUT = ("raftkv/api/v3/kv.py", "put")
+DEFECTS = {
+    "sound": (*PUT, "pass"),
+    "raises": (*PUT, "raise KeyError"),
+    "fails": (*PUT, f"if {AS_MEMBER}: raise KeyError"),
+    "hangs": (*PUT, f"if {AS_MEMBER}: __import__('time').sleep(10**6)"),
+    "crashes": ("raftkv/__main__.py", "main", f"if {AS_MEMBER}: raise SystemExit('out of order')"),
+}
+"""A file, a function, and the line that it begins with. Only `raises` fails the pre-flight test."""
+
+
+def rewrite(archive: bytes, change: Callable[[str, bytes], bytes]) -> bytes:
+    result = io.BytesIO()
+    with zipfile.ZipFile(io.BytesIO(archive)) as source, zipfile.ZipFile(result, "w") as target:
+        for entry in source.infolist():
+            target.writestr(entry, change(entry.filename, source.read(entry)), compresslevel=1)
+    return result.getvalue()
+
+
+def make_charm(folder: Path, defect: str) -> Path:
+    """Return this charm with an engine that has a defect, and its name as the commit."""
+    file, function, line = DEFECTS[defect]
+
+    def change_engine(name: str, data: bytes) -> bytes:
+        if name == "etcdwire/release.py":
+            return re.sub(rb'COMMIT: Final = ".*"', f'COMMIT: Final = "{defect}"'.encode(), data)
+        if name == file:
+            head = rf"(?m)^def {function}\(.*:\n".encode()
+            data, count = re.subn(head, lambda found: found[0] + f"    {line}\n".encode(), data)
+            assert count == 1
+        return data
+
+    def change_charm(name: str, data: bytes) -> bytes:
+        if name.startswith("engine/raftkv-"):
+            return rewrite(data, change_engine)
+        return defect.encode() if name == "engine/digest" else data
+
+    charm = folder / f"{defect}.charm"
+    charm.write_bytes(rewrite(ETCD.read_bytes(), change_charm))
+    return charm
+
+
+def make_bundle(folder: Path, defect: str) -> Path:
+    with zipfile.ZipFile(make_charm(folder, defect)) as charm:
+        charm.extractall(folder, [name for name in charm.namelist() if name.startswith("engine/")])
+    with tarfile.open(folder / "bundle.tar.gz", "w:gz", compresslevel=1) as bundle:
+        bundle.add(folder / "engine", "engine")
+    return folder / "bundle.tar.gz"
+
+
+@pytest.fixture
+def last_release(tmp_path: Path) -> Path:
+    if given := os.environ.get("FORMER_CHARM"):
+        return Path(given)
+    command = ["git", "archive", LAST_RELEASE]
+    made = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if made.returncode != 0:
+        pytest.skip(f"this clone has no commit {LAST_RELEASE}: git fetch --unshallow")
+    subprocess.run(["tar", "x"], input=made.stdout, cwd=tmp_path, check=True)
+    (tmp_path / ".cache").symlink_to(ROOT / ".cache")
+    subprocess.run([sys.executable, "tools/pack.py", "--only", "here"], cwd=tmp_path, check=True)
+    return tmp_path / "dist/here/etcd.charm"
+
+
+class Story:
+    """An application and its writer."""
+
+    def __init__(self, juju: jubilant.Juju, units: int, folder: Path) -> None:
+        self.juju = juju
+        self.units = [f"etcd/{number}" for number in range(units)]
+        self.wait("active", "tolerates")
+        self.tls = Keys(juju, folder).tls
+        self.endpoints = list_endpoints(juju.status())
+        self.writer = ContinuousWriter(self.endpoints, self.tls, 0.1)
+        self.writer.start()
+
+    def wait(self, level: str, words: str) -> None:
+        """Wait until the application says so, and each unit that the cluster is healthy or has halted."""
+        healthy = f"healthy with {len(self.units)} member"
+
+        def is_reached(status: jubilant.Status) -> bool:
+            app = status.apps["etcd"]
+            messages = [unit.workload_status.message for unit in app.units.values()]
+            return (
+                app.app_status.current == level
+                and words in app.app_status.message
+                and all(healthy in text or text == app.app_status.message for text in messages)
+                and jubilant.all_agents_idle(status)
+            )
+
+        print(self.juju.wait(is_reached, delay=3, successes=1).apps["etcd"].app_status.message)
+
+    def read_running(self) -> list[str]:
+        """Return the version of each member's process, whatever the charm says."""
+        script = (
+            "pid=$(systemctl show -p MainPID --value raftkvd); "
+            "$(dirname $(cut -d '' -f1 /proc/$pid/cmdline))/raftkvd --version || true"
+        )
+        texts = (self.juju.ssh(unit, f"sudo sh -c {shlex.quote(script)}") for unit in self.units)
+        return ["".join(re.findall(r"Version: (\S+)", text)) for text in texts]
+
+    def wait_running(self, version: str) -> None:
+        self.juju.wait(lambda _: set(self.read_running()) == {version}, delay=10, successes=1)
+        self.wait("active", "tolerates")
+        self.check()
+
+    def check(self) -> None:
+        """Writes go on, and each member has all that were acknowledged."""
+        self.writer.wait_acknowledged(10, timeout_s=60)
+        for endpoint in self.endpoints:
+            assert self.writer.lost([endpoint], self.tls) == []
+        assert self.juju.run("etcd/leader", "health").results["healthy"] == "true"
+
+    def reboot(self) -> None:
+        self.juju.cli("fault", "crash", *self.units)
+        self.juju.cli("fault", "start", *self.units)
+
+    def is_on_trial(self) -> bool:
+        look = "ls /run/systemd/system/raftkvd.service.d 2>/dev/null || true"
+        return any(self.juju.ssh(unit, look).strip() for unit in self.units)
+
+
+@contextmanager
+def deploy(charm: Path, units: int, folder: Path, **options: Any) -> Iterator[Story]:
+    with open_model() as juju:
+        juju.deploy(charm, "etcd", num_units=units, **options)
+        story = Story(juju, units, folder)
+        try:
+            yield story
+        finally:
+            story.writer.stop()
+            print(f"{len(story.writer.acknowledged)} writes, {story.writer.failures_count} failed")
+
+
+def test_the_last_release_is_refreshed_and_comes_back(last_release, tmp_path):
+    with deploy(last_release, 3, tmp_path) as story:
+        juju, sound = story.juju, f"{VERSION}+sound"
+        juju.refresh("etcd", path=make_charm(tmp_path, "sound"))
+        story.wait_running(sound)
+        assert juju.status().apps["etcd"].version == sound
+        assert juju.run("etcd/0", "members").results["output"].count(sound) == 3
+        assert sound in juju.run("etcd/leader", "pre-refresh-check").results["rollback"]
+        juju.refresh("etcd", path=last_release)
+        story.wait_running("0.1.0")
+
+
+def test_three_units_outlive_broken_engines_and_reboots(tmp_path):
+    with deploy(make_charm(tmp_path, "sound"), 3, tmp_path) as story:
+        juju, sound = story.juju, f"{VERSION}+sound"
+        for defect in ("raises", "crashes", "fails", "hangs"):
+            juju.refresh("etcd", path=make_charm(tmp_path, defect))
+            if defect == "hangs":
+                wait_for(story.is_on_trial, 300, "a member on trial")
+                story.reboot()
+            story.wait("blocked", f"upgrade to {VERSION}+{defect} failed")
+            if defect == "crashes":
+                story.reboot()
+                story.check()
+                story.wait("blocked", "out of order")
+            assert story.read_running() == [sound] * 3
+            story.check()
+
+
+def test_one_unit_rolls_back_and_notices_internal_errors(tmp_path):
+    with deploy(make_charm(tmp_path, "sound"), 1, tmp_path) as story:
+        juju, sound = story.juju, f"{VERSION}+sound"
+        for defect in ("crashes", "fails"):
+            juju.cli("attach-resource", "etcd", f"raftkv={make_bundle(tmp_path, defect)}")
+            story.wait("blocked", f"upgrade to {VERSION}+{defect} failed")
+            assert story.read_running() == [sound]
+            story.check()
+        juju.run("etcd/0", "resume-refresh", {"check-health-of-refreshed-units": False})
+        juju.wait(lambda status: "internal errors" in status.apps["etcd"].app_status.message)
+        with pytest.raises(jubilant.TaskError, match="internal errors"):
+            juju.run("etcd/0", "health")
+        (tmp_path / "empty.tar.gz").touch()
+        juju.cli("attach-resource", "etcd", f"raftkv={tmp_path / 'empty.tar.gz'}")
+        story.wait_running(sound)
+
+
+def test_a_member_restarts_after_an_update_of_a_library(tmp_path):
+    with deploy(ETCD, 1, tmp_path) as story:
+        juju, look = story.juju, "systemctl show -p InvocationID raftkvd"
+        before = juju.ssh("etcd/0", look)
+        update = 'f=$(readlink -f /usr/lib/*/libssl.so.3); cp "$f" "$f.new"; mv "$f.new" "$f"'
+        juju.exec(f"{update}; JUJU_DISPATCH_PATH=hooks/update-status ./dispatch", unit="etcd/0")
+        assert juju.ssh("etcd/0", look) != before
+        story.check()
+
+
+def test_etcd_is_tried_and_rolled_back_too(tmp_path):
+    """A byte more makes another build. One that lacks the flag --config-file does not start."""
+    programs = {name: str(find_program(name)) for name in ("etcd", "etcdctl")}
+    (tmp_path / "next").write_bytes(Path(programs["etcd"]).read_bytes() + b"\0")
+    broken = Path(programs["etcd"]).read_bytes().replace(b"config-file", b"confiq-file")
+    (tmp_path / "broken").write_bytes(broken)
+    with deploy(ETCD, 1, tmp_path, config={"engine": "etcd"}, resources=programs) as story:
+        juju, look = story.juju, "readlink /opt/etcd-engine/current"
+        before = juju.ssh("etcd/0", look)
+        juju.cli("attach-resource", "etcd", f"etcd={tmp_path / 'broken'}")
+        story.wait("blocked", "pre-flight test")
+        assert juju.ssh("etcd/0", look) == before
+        juju.cli("attach-resource", "etcd", f"etcd={tmp_path / 'next'}")
+        juju.wait(lambda _: juju.ssh("etcd/0", look) != before, successes=1)
+        story.wait("active", "tolerates")
+        story.check()

@@ -1,0 +1,217 @@
+"""Upgrades and restarts on the real executor: no engine and no option takes the cluster down."""
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.simulation.charm.executor_model import GOOD, ExecutorModel
+from tests.simulation.charm.fake_systemd import SERVICE
+from tests.simulation.charm.stories import judge, step_until
+from tests.simulation.charm.whole_model import describe
+
+NEXT = "0.3.0"
+UNCHECKED = {"check-health-of-refreshed-units": False}
+DEFECTS = ("crashes", "hangs", "fails")
+LONG = pytest.mark.long
+Deploy = Callable[..., ExecutorModel]
+
+
+@pytest.fixture
+def deploy(tmp_path: Path) -> Iterator[Deploy]:
+    def make(units: int, seed: int = 0) -> ExecutorModel:
+        model = ExecutorModel(seed, tmp_path)
+        stack.enter_context(model.patch())
+        for _ in range(units):
+            model.add_unit()
+        model.rest()
+        assert model.is_healthy(), describe(model)
+        return model
+
+    with ExitStack() as stack:
+        yield make
+
+
+def read_codes(model: ExecutorModel) -> set[str]:
+    """Return the application's conditions, as `status-detail` lists them."""
+    assert not model.run_on_leader("status-detail")
+    rows = json.loads(model.agents[model.leader].context.action_results["json"])
+    return {row["code"] for row in rows["app"]}
+
+
+def change_to(model: ExecutorModel, version: str) -> None:
+    model.refresh(version)
+    model.rest()
+
+
+def assert_runs(model: ExecutorModel, version: str) -> None:
+    assert model.list_versions() == [version] * len(model.agents), describe(model)
+    assert model.app_status.name == "active", describe(model)
+    judge(model)
+
+
+def assert_halted(model: ExecutorModel) -> None:
+    assert model.list_versions() == [GOOD] * len(model.agents), describe(model)
+    assert model.app_status.name == "blocked", describe(model)
+    assert f"juju refresh etcd --path <charm of {GOOD}>" in model.app_status.message
+    assert read_codes(model) == {"upgrade-failed", "healthy"}
+    assert not model.run_on_leader("health")
+
+
+def is_on_trial(model: ExecutorModel) -> bool:
+    return any(one.paths.find_trial_file(SERVICE).exists() for one in model.machines)
+
+
+@pytest.mark.parametrize(
+    ("units", "defects"), [(1, DEFECTS), (3, DEFECTS[:1]), pytest.param(3, DEFECTS, marks=LONG)]
+)
+def test_a_broken_engine_reaches_one_member_at_most(
+    deploy: Deploy, units: int, defects: tuple[str, ...]
+) -> None:
+    model = deploy(units)
+    for defect in defects:
+        for version, restarts in ((f"{NEXT}+{defect}", 0), (f"{NEXT}+{defect}.late", 2)):
+            before = [one.starts for one in model.machines]
+            change_to(model, version)
+            assert_halted(model)
+            starts = [one.starts - n for one, n in zip(model.machines, before, strict=True)]
+            assert starts == [0] * (units - 1) + [restarts]
+    model.reboot()
+    model.rest()
+    assert_halted(model)
+    change_to(model, GOOD)
+    assert_runs(model, GOOD)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=LONG) for n in range(1, 10))])
+@pytest.mark.parametrize(
+    "defect", ["fails", *(pytest.param(name, marks=LONG) for name in ("crashes", "hangs"))]
+)
+def test_a_reboot_of_all_machines_starts_the_engine_that_worked(
+    deploy: Deploy, defect: str, seed: int
+) -> None:
+    model = deploy(3, seed)
+    model.refresh(f"{NEXT}+{defect}.late")
+    model.loses_power = lambda: is_on_trial(model)
+    for _ in range(model.rng.randrange(8) if seed else 0):
+        model.step()
+    if seed:
+        model.reboot()
+    model.rest()
+    assert defect == "crashes" or "--- all machines reboot" in model.trace
+    assert_halted(model)
+
+
+def test_an_upgrade_pauses_where_the_operator_wants(deploy: Deploy) -> None:
+    model = deploy(3)
+    assert not model.run_on_leader("pre-refresh-check")
+    assert "no upgrade is under way" in model.run_on_leader("resume-refresh")
+    model.configure("pause-after-unit-refresh", "all")
+    change_to(model, NEXT)
+    model.reboot()
+    for versions in ([GOOD, GOOD, NEXT], [GOOD, NEXT, NEXT]):
+        model.rest()
+        assert model.list_versions() == versions, "the Raft leader is last"
+        assert "upgrade-paused" in read_codes(model)
+        assert "under way" in model.run_on_leader("pre-refresh-check")
+        assert not model.run_on_leader("resume-refresh")
+    model.rest()
+    assert_runs(model, NEXT)
+    model.configure("pause-after-unit-refresh", "first")
+    change_to(model, GOOD)
+    assert model.list_versions() == [NEXT, NEXT, GOOD]
+    change_to(model, NEXT)
+    assert_runs(model, NEXT)
+    change_to(model, GOOD)
+    assert not model.run_on_leader("resume-refresh")
+    model.rest()
+    assert_runs(model, GOOD)
+
+
+def test_a_failed_upgrade_is_tried_again_and_can_be_forced(deploy: Deploy) -> None:
+    model = deploy(1)
+    (machine,) = model.machines
+    change_to(model, f"{NEXT}+fails.late")
+    starts = machine.starts
+    assert not model.run_on_leader("resume-refresh")
+    model.rest()
+    assert_halted(model)
+    assert machine.starts == starts + 2
+    assert not model.run_on_leader("resume-refresh", UNCHECKED)
+    model.rest()
+    assert "internal errors (put: raftkv: KeyError)" in model.run_on_leader("health")
+    model.rest()
+    model.run_hook(model.agents[model.leader], "update_status")
+    assert read_codes(model) == {"internal-errors"}
+    change_to(model, GOOD)
+    assert_runs(model, GOOD)
+
+
+def test_a_member_that_crashes_takes_a_new_engine_without_a_quorum(deploy: Deploy) -> None:
+    model = deploy(1)
+    change_to(model, f"{NEXT}+crashes")
+    assert not model.run_on_leader("resume-refresh", UNCHECKED)
+    model.rest()
+    assert_halted(model)
+    (machine,) = model.machines
+    machine.stop()
+    machine.version, machine.defect = GOOD, "crashes"  # its data has met a bug
+    model.refresh(NEXT)
+    step_until(model, lambda: model.list_versions() == [NEXT])
+    model.rest()
+    assert_runs(model, NEXT)
+
+
+def test_an_engine_that_has_changed_the_format_stays_and_says_so(deploy: Deploy) -> None:
+    model = deploy(1)
+    change_to(model, f"{NEXT}+migrates.late")
+    assert model.list_versions() == [model.version]
+    assert "the former engine refuses the data" in model.app_status.message
+
+
+def test_no_unit_joins_with_an_engine_that_has_failed(deploy: Deploy) -> None:
+    model = deploy(1)
+    change_to(model, f"{NEXT}+fails")
+    model.add_unit()
+    model.rest()
+    assert model.list_versions() == [GOOD]
+    change_to(model, GOOD)
+    assert_runs(model, GOOD)
+
+
+def test_an_upgraded_member_that_begins_to_fail_halts_the_rollout(deploy: Deploy) -> None:
+    model = deploy(2)
+    model.configure("pause-after-unit-refresh", "first")
+    change_to(model, NEXT)
+    model.machines[1].defect, model.machines[1].internal_errors = "fails", 5
+    model.run_hook(model.agents[model.machines[1].actor.name], "update_status")
+    model.configure("pause-after-unit-refresh", "none")
+    model.rest()
+    assert model.list_versions() == [GOOD, NEXT]
+    assert "internal-errors" in read_codes(model)
+
+
+def test_a_fatal_option_stays_with_one_member_through_a_reboot(deploy: Deploy) -> None:
+    model = deploy(3)
+    model.configure("memory-limit", "129M")
+    step_until(model, lambda: len(model.list_versions()) == 2)
+    model.reboot()
+    for _ in range(30):
+        model.step()
+        assert len(model.list_versions()) == 2
+    model.configure("memory-limit", "")
+    step_until(model, model.is_healthy)
+
+
+def test_members_restart_one_at_a_time_after_an_update_of_the_system(deploy: Deploy) -> None:
+    model = deploy(3)
+    for agent in model.agents.values():
+        assert SERVICE in agent.machine.paths.needrestart.read_text()
+        agent.machine.has_old_libraries = True
+        agent.due.append("update_status")
+    before = [one.starts for one in model.machines]
+    model.rest()
+    assert [one.starts - 1 for one in model.machines] == before
+    assert_runs(model, GOOD)
