@@ -22,7 +22,7 @@ from tests.simulation.charm.world import World
 PAIRS = tuple(itertools.product(COMMANDS, repeat=2))
 STORIES = int(os.environ.get("CHARM_SEEDS", str(len(PAIRS) * 5)))
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
-BATCH = 100
+BATCH = 40
 
 
 def choose_commands(seed: int) -> tuple[str, str]:
@@ -92,6 +92,7 @@ def test_two_commands_in_a_row_lose_nothing(batch: int) -> None:
 
 
 @pytest.mark.parametrize("then", ["restore cancel", "remove by force"])
+@pytest.mark.long
 def test_a_restore_ends_when_its_unit_leads_no_more(then: str) -> None:
     """The new leader may have the restore cancelled while its unit swaps, or lose that unit."""
     for seed in range(200):
@@ -130,6 +131,7 @@ def add_slow_machine(world: World, operator: Operator, boots_s: int) -> None:
         live(world, operator, 1)
 
 
+@pytest.mark.long
 def test_no_member_stays_stopped_for_a_machine_that_boots() -> None:
     """A unit is added at any moment of a restore, and its machine takes longer than anybody waits."""
     for seed in range(200):
@@ -148,6 +150,7 @@ def test_no_member_stays_stopped_for_a_machine_that_boots() -> None:
         assert serving, explain(seed, world)
 
 
+@pytest.mark.long
 def test_a_rebuild_does_not_wait_for_a_machine_that_boots() -> None:
     """A unit is added at any moment of a rebuild. It has no log that could be the freshest."""
     for seed in range(200):
@@ -167,6 +170,7 @@ def test_a_rebuild_does_not_wait_for_a_machine_that_boots() -> None:
         assert serving, explain(seed, world)
 
 
+@pytest.mark.long
 def test_a_rebuild_lets_no_unit_leave_with_the_only_log() -> None:
     """The survivors are replaced by a new unit, before the rebuild or at any moment of it."""
     for seed in range(48):

@@ -19,7 +19,7 @@ SEEDS = int(os.environ.get("CHARM_SEEDS", "150"))
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
 STORMY_STEPS = 150
 CALM_STEPS = 4000
-BATCH = 50
+BATCH = 20
 
 
 def tell_story(seed: int) -> World:
@@ -193,6 +193,7 @@ def test_a_lost_quorum_is_rebuilt_from_the_freshest_survivor(seed: int) -> None:
     assert len(world.clusters) == 1, "the same cluster goes on"
 
 
+@pytest.mark.long
 def test_most_stories_end_with_a_healthy_cluster() -> None:
     worlds = [tell_story(seed) for seed in range(40)]
     healthy = [world for world in worlds if is_converged(world)]

@@ -17,7 +17,7 @@ from tests.simulation.charm.test_convergence import FIRST, SEEDS, explain, is_co
 
 LINES = 12
 CALM_STEPS = 1000
-BATCH = 50
+BATCH = 5
 
 
 def calm_down(world: ReturningWorld, steps: int = CALM_STEPS) -> None:
@@ -98,6 +98,7 @@ def hold_no_returned_storage(facts: Facts) -> str:
         (Facts, "has_unlisted_data", False, "no unit has the data"),
     ],
 )
+@pytest.mark.long
 def test_the_stories_notice_what_is_planted(
     owner: object, name: str, planted: object, fault: str
 ) -> None:

@@ -48,7 +48,7 @@ FAILED_ONCE = (40614, 491448, 870149, 941036, 980473)
 FAILED_BESIDE_AN_AUTHORITY = (2, 57, 5125, 850116)
 FAILED_IN_RECOVERIES = (910049, 2281002)
 PLANTED = (
-    (SleepyModel, 1, "it is not valid now"),
+    (SleepyModel, 3, "it is not valid now"),
     (NegligentModel, 2, "it is not valid now"),
     (FickleModel, 5, "gives up a related certificate"),
     (HastyModel, 15, "its authority is not trusted"),
@@ -79,6 +79,7 @@ def test_an_authority_whose_clock_is_corrected_is_asked_again(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("seed", [*FAILED_IN_RECOVERIES, *range(FIRST, FIRST + SEEDS // 4)])
+@pytest.mark.long
 def test_recoveries_in_any_order_lose_nothing(seed: int, tmp_path: Path) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=3) as model:
         leader, *others = model.agents.values()
@@ -130,6 +131,7 @@ def find_fault(folder: Path, kind: type[WholeModel], action: str, *, has_typo: b
         (CarelessModel, "restore", "File exists"),
     ],
 )
+@pytest.mark.long
 def test_the_stories_notice_what_is_planted(
     tmp_path: Path, kind: type[WholeModel], action: str, fault: str
 ) -> None:

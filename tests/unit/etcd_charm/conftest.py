@@ -1,6 +1,7 @@
 """A charm with fakes at its two borders: the engine, and the names of the units."""
 
 import dataclasses
+import inspect
 import marshal
 from collections.abc import Callable
 from functools import partial
@@ -10,7 +11,7 @@ from typing import Any
 
 import pytest
 import yaml
-from ops import testing
+from ops import framework, testing
 from ops._private import yaml as ops_yaml
 from scenario import _runtime
 
@@ -50,6 +51,9 @@ def done_once(work: Callable[[Any], Any]) -> Callable[[Any], Any]:
 # Scenario writes them and ops reads them anew for every hook: most of a hook's time.
 _runtime.yaml = SimpleNamespace(safe_dump=done_once(partial(yaml.dump, Dumper=yaml.CSafeDumper)))
 ops_yaml.safe_load = done_once(ops_yaml.safe_load)
+# ops checks the signature of each of sixty observers for every hook: a third of the rest.
+_ANY_CALL = SimpleNamespace(bind=lambda _event: None)
+framework.inspect = SimpleNamespace(**{**vars(inspect), "signature": lambda *_, **__: _ANY_CALL})
 
 
 class FakeGoalState:

@@ -48,6 +48,7 @@ def breaking(content, sizes, *, tags="", knows_ranges=True):
         [PIECE_BYTES, *[0] * (FRUITLESS_TRIES - 1)] * 2,
     ],
 )
+@pytest.mark.long
 def test_a_download_resumes_wherever_it_broke(sizes):
     with breaking(CONTENT, sizes) as store:
         assert dict(store.read_all(["segment"])) == {"segment": CONTENT}

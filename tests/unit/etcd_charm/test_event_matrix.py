@@ -23,6 +23,8 @@ from tests.unit.etcd_charm.test_reconcile_hooks import change, joining, make_ans
 
 ROOT = Path(__file__).resolve().parents[3]
 TEARDOWN = {"stop", "data_storage_detaching", "cluster_relation_broken", "remove"}
+ALWAYS = {"fresh", "leader of three", "quorum lost"}
+"""The other states are for `test-long`."""
 CUSTOM = {"cluster_wake", "scheduled_snapshot"}
 COLLECTED = {"collect_unit_status", "collect_app_status"}
 """Emitted by the framework at the end of each hook, so every cell of the matrix has them."""
@@ -261,7 +263,10 @@ def read_observed(b: Any, state: testing.State) -> set[str]:
     return {kind for kind in kinds if not kind.endswith("_action")} - COLLECTED
 
 
-@pytest.mark.parametrize("name", STATES)
+@pytest.mark.parametrize(
+    "name",
+    [name if name in ALWAYS else pytest.param(name, marks=pytest.mark.long) for name in STATES],
+)
 def test_every_event_is_answered_in_this_state(bench, name):
     make, levels = STATES[name]
     b, state = make(bench)

@@ -251,6 +251,7 @@ def test_a_snapshot_that_is_not_there():
             store.get("prod-etcd/nothing", io.BytesIO())
 
 
+@pytest.mark.long
 def test_what_is_encrypted_lies_there_unreadable_and_comes_back(archive):
     content = os.urandom(encryption.CHUNK_BYTES + 5)
     archive.write_bytes(content)

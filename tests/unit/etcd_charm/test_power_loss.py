@@ -89,6 +89,7 @@ def read_log(machine: Machine) -> bytes:
     return (machine.paths.data.resolve() / "wal").read_bytes()
 
 
+@pytest.mark.long
 def test_data_that_moves_to_storage_is_served_after_a_power_loss(machine, tmp_path_factory):
     machine.fill()
     root, before = machine.paths.root, tmp_path_factory.mktemp("before") / "root"
@@ -146,6 +147,7 @@ def test_data_is_safe_on_new_storage_before_the_charm_remembers_that_it_is_there
 
 @pytest.mark.parametrize("then", [SwapRestored("r1"), GiveUpRestore("r1", "too late")])
 @pytest.mark.parametrize("serves", [True, False])
+@pytest.mark.long
 def test_a_restore_that_loses_power_serves_or_is_taken_back(
     machine, tmp_path_factory, serves, then
 ):
