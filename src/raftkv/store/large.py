@@ -290,7 +290,7 @@ class LargeStore(KeyValueStore):
         return [row_id for _, row_id in found if row_id and not row_id & 1]
 
     def origins(self, key: bytes, range_end: bytes) -> list[Origin]:
-        return list(map(self._latest, self._live_rows(key, range_end)[0]))
+        return list(map(self._latest, self.existing_from(key, range_end, 0, _UNKNOWN)[0]))
 
     def keys_at_most(self, key: bytes, range_end: bytes) -> int:
         if not range_end:

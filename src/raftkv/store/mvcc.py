@@ -17,13 +17,8 @@ from itertools import compress, filterfalse, repeat, takewhile
 from typing import Final, NamedTuple
 
 from etcdwire.changes.rows import key_of, lease_of
-from etcdwire.errors import (
-    COMPACTED,
-    FUTURE_REVISION,
-    KEY_NOT_FOUND,
-    RequestError,
-)
-from etcdwire.hot import encode_key_value, encode_tombstones, join_key_value
+from etcdwire.errors import COMPACTED, FUTURE_REVISION, KEY_NOT_FOUND, RequestError
+from etcdwire.hot import encode_key_value, encode_tombstone, encode_tombstones, join_key_value
 from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from raftkv.store import limits
@@ -272,7 +267,20 @@ class KeyValueStore:
 
     def delete_range(self, key: bytes, range_end: bytes) -> list[Change]:
         """Delete what exists in the range, in key order."""
-        return self._delete(*self._live_rows(key, range_end))
+        if range_end:
+            return self._delete(*self.existing_from(key, range_end, 0, REVISION_END)[:2])
+        previous = self._live(key)
+        if not previous:
+            return []
+        row_id = self._new_row_id() | 1
+        row = self._overlay[row_id] = encode_tombstone(key, row_id >> _SHIFT)
+        self._recent.append((row_id >> _SHIFT, key))
+        self._deleted.add(row_id >> _SHIFT, key)
+        self._note_deletions([key], [row_id])
+        if key in self._key_lease:
+            self.leases.attach(key, 0)
+        self.changes.append(Change(row_id, key, row, previous))
+        return self.changes[-1:]
 
     def delete_keys(self, keys: list[bytes]) -> list[Change]:
         """Delete these keys, as far as they exist."""
@@ -310,13 +318,6 @@ class KeyValueStore:
         """The row id of a key, 0 when it does not exist."""
         history = self._index.get(key)
         return 0 if history is None or history[-1] & 1 else history[-1]
-
-    def _live_rows(self, key: bytes, range_end: bytes) -> tuple[list[bytes], list[int]]:
-        """The keys that exist in a range, and their row ids."""
-        if not range_end:
-            row_id = self._live(key)
-            return ([key], [row_id]) if row_id else ([], [])
-        return self.existing_from(key, range_end, 0, REVISION_END)[:2]
 
     # --- forgetting -------------------------------------------------------------------------
 
