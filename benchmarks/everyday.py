@@ -125,6 +125,14 @@ def compare(setup: Setup, workloads: list[str], rounds: int, seconds: float) -> 
             yield row
 
 
+def describe_load() -> str:
+    """How busy the machine was in the last quarter of an hour."""
+    load = os.getloadavg()[2]
+    if load <= 2 * (os.cpu_count() or 1):
+        return f"The load average was {load:.0f}."
+    return f"The machine was busy with other work (load average {load:.0f}), so read the ratios, not the rates."
+
+
 HEAD = (
     "| workload | keys | etcd /s | raftkvd /s | **ratio** | ratio by round | CPU ms, etcd / raftkvd |",
     "|---|---|---|---|---|---|---|",
@@ -155,7 +163,7 @@ def main() -> None:
     ]
     method = (
         f"{describe_run()}. Medians of {a.rounds} alternated rounds of at least {a.seconds:g} s with etcd's Go "
-        f"client. The machine's load average was {os.getloadavg()[2]:.0f}. Beside pages, counts and `keys_only`, one "
+        f"client. {describe_load()} Beside pages, counts and `keys_only`, one "
         "more client creates and deletes keys in the prefix as fast as it can. CPU is that of all members per "
         "operation, the work for that client included."
     )
@@ -176,6 +184,7 @@ def main() -> None:
         *HEAD,
         *sorted(growth, key=lambda row: row.split("|")[1]),
     ]
+    lines += ["", "[Profiles](profiles.md) shows where the time goes."]
     if not a.no_table:
         path = ROOT / "benchmarks" / "results" / "everyday.md"
         path.write_text("\n".join(lines) + "\n")
