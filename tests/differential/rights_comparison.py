@@ -72,7 +72,8 @@ class RightsRun:
             found = "<served>"
         if isinstance(found, dict):
             if isinstance(found.get("error"), dict):  # of a stream, which is one answer here
-                found = found["error"]
+                # raftkvd adds the fields of etcd 3.4 for older clients.
+                found = {name: found["error"].get(name) for name in ("code", "message")}
             found.pop("header", None)
             if "grantedTTL" in found:
                 del found["TTL"]  # one server may be some seconds ahead

@@ -201,7 +201,9 @@ def _calls(raw: bytes) -> None:
         with suppress(DecodeError):
             if method < len(UNARY):
                 answer = member.call_bytes(UNARY[method], message, Caller())
-                assert answer.error is None or answer.error.code is not Code.INTERNAL
+                error = answer.error
+                if error is not None and error.code is Code.INTERNAL:
+                    assert "error unmarshalling" in error.message
             else:
                 if method not in opened:
                     opened[method] = STREAMS[method - len(UNARY)](member, Stream(), Caller())

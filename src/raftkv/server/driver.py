@@ -15,7 +15,6 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Final
 from weakref import WeakSet
 
@@ -97,6 +96,16 @@ SPACE_EVERY_S: Final = 1.0
 _LOG: Final = logging.getLogger("raftkv")
 
 
+def _make_figures(config: Config, opened: Opened) -> Figures:
+    wal = opened.wal
+    return Figures(
+        new_method_counters(are_timed=config.times_calls),
+        count_log_bytes=lambda: wal.written_bytes,
+        started_s=time.time(),
+        slow_turn_s=config.slow_turn_s,
+    )
+
+
 class Driver:
     """One running member (``api.host.Host``)."""
 
@@ -118,9 +127,7 @@ class Driver:
         self.strict_reconfig = config.strict_reconfig
         self.new_voters_wait = config.new_voters_wait
         self.limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
-        counters = new_method_counters(are_timed=config.times_calls)
-        self.figures = Figures(counters, started_s=time.time(), slow_turn_s=config.slow_turn_s)
-        self.figures.count_log_bytes = partial(getattr, opened.wal, "written_bytes")
+        self.figures = _make_figures(config, opened)
         self.headers = HeaderEncoder(self.cluster_id, self.member_id)
         self.machine = opened.machine
         self.machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)

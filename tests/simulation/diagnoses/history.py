@@ -16,6 +16,7 @@ import pytest
 
 from etcdwire.messages import AlarmType
 from etcdwire.own_services.standby import STOP_MARK
+from raftkv.api.admission import Mode
 from raftkv.api.measures.figures import Figures
 from raftkv.server.peers.peers import Peers
 from raftkv.server.samples import recorder
@@ -117,7 +118,7 @@ class Member:
     """What a recorder sees: its host, and that machine's clocks and counters."""
 
     CLOCK_BOOTTIME = 0
-    is_full = False
+    mode = Mode.NORMAL
 
     def __init__(self, history: History, member_id: int) -> None:
         self.history, self.member_id = history, member_id
