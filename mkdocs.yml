@@ -61,6 +61,7 @@ nav:
       - docs/how-to/cross-model-relations.md
       - docs/how-to/etcd-for-kubernetes.md
       - docs/how-to/use-the-python-client.md
+      - docs/how-to/test-with-pytest.md
   - Without Juju:
       - docs/how-to/run-raftkvd-without-juju.md
       - docs/how-to/back-up-without-juju.md
