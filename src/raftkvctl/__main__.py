@@ -132,6 +132,7 @@ def _make_parser(mode: str, common: grammar.Parser, words: Sequence[str]) -> gra
 
     wanted = grammar.first_command(common, words)
     is_known = wanted in v3.OWN or any(wanted in declared for declared in v3.MODULES.values())
+    parser.groups = v3.GROUPS
     v3.add_commands(parser, common, wanted if is_known else "")
     return parser
 

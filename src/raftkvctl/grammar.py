@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NoReturn
 
 EXIT_ERROR: Final = 1
@@ -13,7 +13,7 @@ ASK_COMPLETION: Final = "__complete"
 Commands = argparse._SubParsersAction  # noqa: SLF001 - argparse has no public name for it
 # All our texts are English. Each parser would look through the disk for translations of three others.
 argparse._ = str  # type: ignore[attr-defined]
-_NEWER: Final = frozenset({"audit", "replay", "revert", "standby", "top", "usage"})
+_NEWER: Final = frozenset({"audit", "ls", "replay", "revert", "standby", "top", "usage"})
 """These take no abbreviation from an older command: ``au`` still means ``auth``."""
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
@@ -42,6 +42,8 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, **given: Any) -> None:
         super().__init__(**given)
         self.register("action", "parsers", _Describing)
+        self.groups: Mapping[str, Sequence[str]] = {}
+        """Headings under which help lists the commands, if any."""
 
     def format_help(self) -> str:
         """As usual, with flags in the list only: there are too many for the first line."""
@@ -50,7 +52,31 @@ class Parser(argparse.ArgumentParser):
         formatter.add_usage(None, words, [])
         usage = " ".join(formatter.format_help().split()).removeprefix(f"usage: {self.prog}")
         self.usage = f"{self.prog} [FLAGS]{usage}"
-        return super().format_help()
+        return self._format_groups() if self.groups else super().format_help()
+
+    def _format_groups(self) -> str:
+        commands = _subcommands(self)
+        formatter = self._get_formatter()
+        formatter.add_usage(self.usage, [], [])
+        formatter.add_text(self.description)
+        sections = [
+            (
+                title,
+                [
+                    argparse.Action([], name, help=commands[name].description)
+                    for name in names
+                    if name in commands
+                ],
+            )
+            for title, names in self.groups.items()
+        ]
+        flags = self._action_groups[1:]  # the first one has the commands
+        sections += [(str(group.title), group._group_actions) for group in flags]  # noqa: SLF001
+        for title, actions in sections:
+            formatter.start_section(title)
+            formatter.add_arguments(actions)
+            formatter.end_section()
+        return formatter.format_help()
 
     def error(self, message: str) -> NoReturn:
         """One line; ``--help`` has the rest.

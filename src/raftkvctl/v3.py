@@ -23,6 +23,7 @@ Command = Callable[[Options, argparse.Namespace], int]
 
 
 MODULES: Final = {
+    "keys.listing": ("ls",),
     "keys.watching": ("watch",),
     "past.history": ("history",),
     "past.archiving": ("archive",),
@@ -45,6 +46,16 @@ MODULES: Final = {
 }
 """The commands that other modules declare."""
 OWN: Final = ("put", "get", "del", "txn", "compaction", "options", "inspect", "version")
+GROUPS: Final = {
+    "keys": ("put", "get", "ls", "del", "txn", "watch", "history", "revert"),
+    "coordination": ("lease", "lock", "elect"),
+    "cluster": ("member", "endpoint", "move-leader", "alarm", "compaction", "defrag", "downgrade"),
+    "backup and replication": ("snapshot", "archive", "hashkv", "standby", "make-mirror"),
+    "access": ("auth", "user", "role"),
+    "diagnostics": ("diagnose", "top", "usage", "audit", "check", "inspect"),
+    "this program": ("version", "options", "completion"),
+}
+"""How ``--help`` lists the commands."""
 
 
 def add_commands(
@@ -75,7 +86,9 @@ def _add_own_commands(
     requests.add_arguments("get", add("get", _get, "read a key or a range"))
     requests.add_arguments("del", add("del", _delete, "delete a key or a range"))
     command = add("txn", _txn, "run a transaction read from standard input")
-    command.add_argument("--interactive", "-i", action="store_true")
+    command.add_argument(
+        "--interactive", "-i", action="store_true", help="prompt for comparisons and requests"
+    )
     command = add("compaction", _compaction, "discard the history before a revision")
     command.add_argument("revision", type=int)
     command.add_argument(
@@ -84,7 +97,12 @@ def _add_own_commands(
     add("options", lambda _, __: _options(common), "list the flags of every command")
     command = add("inspect", _inspect, "print what a stopped member's directory holds, as JSON")
     command.add_argument("data_dir", type=Path)
-    command.add_argument("--wal-dir", type=Path, default=None)
+    command.add_argument(
+        "--wal-dir",
+        type=Path,
+        default=None,
+        help="directory of the log, if it is outside the data directory",
+    )
     add("version", _version, "print versions")
 
 

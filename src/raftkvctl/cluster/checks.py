@@ -83,10 +83,12 @@ def add_commands(
         ),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
-        command.add_argument("--load", default="s", metavar="s|m|l|xl")
-        command.add_argument("--prefix", default=prefix)
-        command.add_argument("--auto-compact", action="store_true")
-        command.add_argument("--auto-defrag", action="store_true")
+        command.add_argument(
+            "--load", default="s", metavar="s|m|l|xl", help="size of the workload"
+        )
+        command.add_argument("--prefix", default=prefix, help="prefix of the test keys")
+        command.add_argument("--auto-compact", action="store_true", help="compact afterwards")
+        command.add_argument("--auto-defrag", action="store_true", help="defragment afterwards")
         command.set_defaults(run=run)
 
 

@@ -32,8 +32,13 @@ def add_commands(
         "add", help="add a member to the cluster", parents=[common], allow_abbrev=False
     )
     command.add_argument("name")
-    command.add_argument("--peer-urls", default="", metavar="URLS")
-    command.add_argument("--learner", action="store_true")
+    command.add_argument(
+        "--peer-urls",
+        default="",
+        metavar="URLS",
+        help="the member's peer URLs, separated by commas",
+    )
+    command.add_argument("--learner", action="store_true", help="add the member without a vote")
     command.set_defaults(run=_add)
     for name, run, text in (
         ("remove", _remove, "remove a member from the cluster"),
@@ -46,7 +51,12 @@ def add_commands(
         "update", help="change a member's peer URLs", parents=[common], allow_abbrev=False
     )
     command.add_argument("member", help="member id in hex")
-    command.add_argument("--peer-urls", default="", metavar="URLS")
+    command.add_argument(
+        "--peer-urls",
+        default="",
+        metavar="URLS",
+        help="the member's peer URLs, separated by commas",
+    )
     command.set_defaults(run=_update)
 
 

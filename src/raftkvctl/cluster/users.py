@@ -63,8 +63,10 @@ def _add_user(
     add = _family(commands, common, "user", "users and their roles")
     command = add("add", _user_add, "make a user")
     command.add_argument("name", metavar="NAME[:PASSWORD]")
-    command.add_argument("--new-user-password", default=None)
-    command.add_argument("--no-password", action="store_true")
+    command.add_argument("--new-user-password", default=None, help="password, instead of a prompt")
+    command.add_argument(
+        "--no-password", action="store_true", help="the user logs in by certificate only"
+    )
     _add_interactive(command)
     add("delete", _user_delete, "delete a user", "name")
     command = add("get", _user_get, "roles of a user", "name")
@@ -91,8 +93,10 @@ def _add_role(
     revoke = add("revoke-permission", _role_revoke, "take a permission back", "name", "key")
     for command in (grant, revoke):
         command.add_argument("range_end", nargs="?", default="")
-        command.add_argument("--prefix", action="store_true")
-        command.add_argument("--from-key", action="store_true")
+        command.add_argument("--prefix", action="store_true", help="all keys with this prefix")
+        command.add_argument(
+            "--from-key", action="store_true", help="this key and all that follow it"
+        )
 
 
 def _add_interactive(command: argparse.ArgumentParser) -> None:

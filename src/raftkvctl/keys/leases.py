@@ -58,7 +58,7 @@ def add_commands(
         "keep-alive", help="keep a lease alive", parents=[common], allow_abbrev=False
     )
     command.add_argument("lease", metavar="ID")
-    command.add_argument("--once", action="store_true")
+    command.add_argument("--once", action="store_true", help="renew once and exit")
     command.set_defaults(run=_keep_alive)
 
 

@@ -49,9 +49,9 @@ def add_commands(
         help="maximum number of changes in one transaction",
     )  # fmt: skip
     add("--no-dest-prefix", action="store_true", help="drop --prefix at the destination")
-    add("--dest-cacert", default="", metavar="FILE")
-    add("--dest-cert", default="", metavar="FILE")
-    add("--dest-key", default="", metavar="FILE")
+    add("--dest-cacert", default="", metavar="FILE", help="CA certificates of the destination")
+    add("--dest-cert", default="", metavar="FILE", help="client certificate for the destination")
+    add("--dest-key", default="", metavar="FILE", help="private key of that certificate")
     add(
         "--dest-insecure-transport",
         nargs="?",
@@ -59,8 +59,8 @@ def add_commands(
         const="true",
         help="accepted, without effect",
     )
-    add("--dest-user", default="", metavar="NAME[:PASSWORD]")
-    add("--dest-password", default="")
+    add("--dest-user", default="", metavar="NAME[:PASSWORD]", help="user at the destination")
+    add("--dest-password", default="", help="password of --dest-user")
     command.set_defaults(run=_make_mirror)
 
 

@@ -37,12 +37,14 @@ def add_arguments(name: str, command: argparse.ArgumentParser) -> None:
         return
     add("--limit", type=int, default=0, metavar="N", help="maximum number of keys")
     add("--rev", type=int, default=0, metavar="N", help="read the state at this revision")
-    add("--order", default="", metavar="ASCEND|DESCEND")
-    add("--sort-by", default="", metavar="CREATE|KEY|MODIFY|VALUE|VERSION")
+    add("--order", default="", metavar="ASCEND|DESCEND", help="direction of the sort")
+    add(
+        "--sort-by", default="", metavar="CREATE|KEY|MODIFY|VALUE|VERSION", help="field to sort by"
+    )
     add("--consistency", default="l", metavar="l|s", help="linearizable, or serializable: faster")
-    add("--keys-only", action="store_true")
+    add("--keys-only", action="store_true", help="print keys without their values")
     add("--count-only", action="store_true", help="with -w fields or json")
-    add("--print-value-only", action="store_true")
+    add("--print-value-only", action="store_true", help="print values without their keys")
     for what, text in (("create", "created"), ("mod", "written last")):
         for bound, words in (("min", "or later"), ("max", "or earlier")):
             flag = f"--{bound}-{what}-rev"

@@ -47,12 +47,26 @@ def add_commands(
         allow_abbrev=False,
     )
     command.add_argument("file", type=Path)
-    command.add_argument("--name", default="default")
-    command.add_argument("--data-dir", default="")
-    command.add_argument("--wal-dir", default="")
-    command.add_argument("--initial-cluster", default="default=http://localhost:2380")
-    command.add_argument("--initial-cluster-token", default="etcd-cluster")
-    command.add_argument("--initial-advertise-peer-urls", default="http://localhost:2380")
+    command.add_argument("--name", default="default", help="name of the restored member")
+    command.add_argument("--data-dir", default="", help="new data directory; default: NAME.etcd")
+    command.add_argument(
+        "--wal-dir", default="", help="directory of the log, if it is outside the data directory"
+    )
+    command.add_argument(
+        "--initial-cluster",
+        default="default=http://localhost:2380",
+        help="NAME=URL of every member of the new cluster",
+    )
+    command.add_argument(
+        "--initial-cluster-token",
+        default="etcd-cluster",
+        help="token that distinguishes the new cluster",
+    )
+    command.add_argument(
+        "--initial-advertise-peer-urls",
+        default="http://localhost:2380",
+        help="peer URLs of the restored member",
+    )
     command.add_argument(
         "--skip-hash-check",
         action="store_true",

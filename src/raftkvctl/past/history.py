@@ -46,7 +46,7 @@ def add_commands(
     add("key")
     add("--prefix", action="store_true", help="of all keys with this prefix")
     add("--limit", type=int, default=0, metavar="N", help="only the newest N revisions")
-    add("--print-value-only", action="store_true")
+    add("--print-value-only", action="store_true", help="print values without their keys")
     add(
         "--changes", type=Path, default=None, metavar="DIR",
         help="the folder that `archive` writes, for what is compacted",

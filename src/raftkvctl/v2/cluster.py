@@ -32,10 +32,24 @@ def add_commands(
     command = commands.add_parser(
         "backup", help="copy a member's directory", parents=[common], allow_abbrev=False
     )
-    command.add_argument("--data-dir", default="", metavar="DIR")
-    command.add_argument("--wal-dir", default="", metavar="DIR")
-    command.add_argument("--backup-dir", default="", metavar="DIR")
-    command.add_argument("--backup-wal-dir", default="", metavar="DIR")
+    command.add_argument(
+        "--data-dir", default="", metavar="DIR", help="the member's data directory"
+    )
+    command.add_argument(
+        "--wal-dir",
+        default="",
+        metavar="DIR",
+        help="directory of the log, if it is outside the data directory",
+    )
+    command.add_argument(
+        "--backup-dir", default="", metavar="DIR", help="directory to write the backup to"
+    )
+    command.add_argument(
+        "--backup-wal-dir",
+        default="",
+        metavar="DIR",
+        help="separate directory for the backup's log",
+    )
     command.add_argument("--with-v3", action="store_true", help="accepted: both always are")
     command.set_defaults(run=_backup)
     member = commands.add_parser("member", help="members of the cluster")

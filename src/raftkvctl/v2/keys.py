@@ -33,17 +33,17 @@ def add_commands(parser: argparse.ArgumentParser, common: argparse.ArgumentParse
 
     for name, text in (("set", "write a key"), ("mk", "create a key"), ("update", "change a key")):
         flag = add(name, _set, text, "key", "value")
-        flag("--ttl", type=int, default=0, metavar="SECONDS")
+        flag("--ttl", type=int, default=0, metavar="SECONDS", help="seconds until the key expires")
         flag("--in-order", action="store_true", help="below the directory, under the next number")
-        flag("--swap-with-value", default=None)
-        flag("--swap-with-index", default=None)
+        flag("--swap-with-value", default=None, help="write only if the key has this value")
+        flag("--swap-with-index", default=None, help="write only if the key has this index")
     flag = add("get", _get, "read a key", "key")
-    flag("--sort", action="store_true")
-    flag("--quorum", "-q", action="store_true")
+    flag("--sort", action="store_true", help="sort the result")
+    flag("--quorum", "-q", action="store_true", help="read linearizably")
     flag = add("ls", _ls, "list a directory", "key")
-    flag("--recursive", "-r", action="store_true")
-    flag("--sort", action="store_true")
-    flag("--quorum", "-q", action="store_true")
+    flag("--recursive", "-r", action="store_true", help="include everything below the key")
+    flag("--sort", action="store_true", help="sort the result")
+    flag("--quorum", "-q", action="store_true", help="read linearizably")
     flag("-p", action="store_true", dest="slash", help="a slash behind directories")
     for name, text in (
         ("mkdir", "make a directory"),
@@ -51,23 +51,25 @@ def add_commands(parser: argparse.ArgumentParser, common: argparse.ArgumentParse
         ("updatedir", "change the time to live of a directory"),
     ):
         flag = add(name, _mkdir, text, "key")
-        flag("--ttl", type=int, default=0, metavar="SECONDS")
+        flag("--ttl", type=int, default=0, metavar="SECONDS", help="seconds until the key expires")
     flag = add("rm", _rm, "remove a key or a directory", "key")
-    flag("--recursive", "-r", action="store_true")
-    flag("--dir", action="store_true")
-    flag("--with-value", default=None)
-    flag("--with-index", default=None)
+    flag("--recursive", "-r", action="store_true", help="include everything below the key")
+    flag("--dir", action="store_true", help="remove an empty directory too")
+    flag("--with-value", default=None, help="remove only if the key has this value")
+    flag("--with-index", default=None, help="remove only if the key has this index")
     add("rmdir", _rmdir, "remove an empty directory", "key")
     flag = add("watch", _watch, "wait for a change", "key")
-    flag("--recursive", "-r", action="store_true")
-    flag("--forever", "-f", action="store_true")
-    flag("--after-index", type=int, default=0)
+    flag("--recursive", "-r", action="store_true", help="include everything below the key")
+    flag("--forever", "-f", action="store_true", help="keep watching after the first change")
+    flag("--after-index", type=int, default=0, help="start after this index")
     command = commands.add_parser(
         "exec-watch", help="run a command at each change", parents=[common], allow_abbrev=False
     )
     command.add_argument("words", nargs="*", metavar="KEY COMMAND ...")
-    command.add_argument("--recursive", "-r", action="store_true")
-    command.add_argument("--after-index", type=int, default=0)
+    command.add_argument(
+        "--recursive", "-r", action="store_true", help="include everything below the key"
+    )
+    command.add_argument("--after-index", type=int, default=0, help="start after this index")
     command.set_defaults(run=_exec_watch, takes_exec=True)
     v2_cluster.add_commands(commands, common)
     v2_users.add_commands(commands, common)

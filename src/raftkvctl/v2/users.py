@@ -65,12 +65,16 @@ def add_commands(
             if family != "auth":
                 command.add_argument("name", nargs="?", default="")
             if family == "user" and name in ("grant", "revoke"):
-                command.add_argument("--roles", action="append", default=[])
+                command.add_argument(
+                    "--roles", action="append", default=[], help="role names, separated by commas"
+                )
             if family == "role" and name in ("grant", "revoke"):
-                command.add_argument("--path", default="")
-                command.add_argument("--read", action="store_true")
-                command.add_argument("--write", action="store_true")
-                command.add_argument("--readwrite", "--rw", action="store_true")
+                command.add_argument("--path", default="", help="key, or prefix that ends in *")
+                command.add_argument("--read", action="store_true", help="permission to read")
+                command.add_argument("--write", action="store_true", help="permission to write")
+                command.add_argument(
+                    "--readwrite", "--rw", action="store_true", help="both permissions"
+                )
 
 
 def _enable(options: Options, arguments: argparse.Namespace) -> int:

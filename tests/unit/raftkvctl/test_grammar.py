@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftkvctl import grammar, options, v3
-from raftkvctl.__main__ import run
+from raftkvctl.__main__ import _make_parser, run
 
 
 @pytest.mark.parametrize(
@@ -227,3 +227,25 @@ def test_the_command_is_known_before_the_commands_are(line: str, command: str) -
 def test_a_number_without_room_in_a_message_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["get", "k", "--rev", "9" * 20]) == grammar.EXIT_BAD_ARGUMENTS
     assert capsys.readouterr().err == f"Error: revision: {'9' * 20} has more than 64 bits\n"
+
+
+def list_parsers(parser):
+    yield parser
+    for command in grammar._subcommands(parser).values():
+        yield from list_parsers(command)
+
+
+@pytest.mark.parametrize("api", ["2", "3"])
+def test_help_describes_every_flag(api):
+    parser = _make_parser(api, grammar.Parser(add_help=False), [])
+    flags = [(one.prog, action) for one in list_parsers(parser) for action in one._actions]
+    assert [
+        (name, *a.option_strings) for name, a in flags if a.option_strings and not a.help
+    ] == []
+
+
+def test_help_lists_every_command_in_one_group():
+    parser = _make_parser("3", grammar.Parser(add_help=False), [])
+    grouped = [name for names in parser.groups.values() for name in names]
+    assert sorted(grouped) == sorted(grammar._subcommands(parser))
+    assert "\ncoordination:\n  lease " in parser.format_help()
