@@ -1,4 +1,4 @@
-"""What this machine cannot run is skipped with the reason: machines without root, long tests.
+"""Selects and orders the tests (see ``parts``), and skips those that need machines without root.
 
 A failure is shown when it happens: a run that is ended from outside has told why by then.
 """
@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from localjuju.machines.nspawn import missing_prerequisites
 from tests.kit.held_mutexes import holds_robust_mutex
+from tests.parts import PARTS, find_part, is_long_only
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -25,6 +26,7 @@ os.environ.pop("PYTHONUNBUFFERED", None)  # it would hide a line that a program 
 SHOWN_LINES = 30
 """Of a failure, at once: its end, where the exception stands."""
 
+IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 OWN_JUJU = Path(sys.executable).with_name("juju")
 
 
@@ -46,47 +48,57 @@ def _machines_problem() -> str:
     return missing_prerequisites()
 
 
-ORDER = (
-    "integration/etcd/test_",
-    "integration/etcd/three_units",
-    "integration/localjuju",
-    "integration/daemon",
-    "integration",
-    "simulation",
-    "",
-)
-"""Files run beside each other (``./run test``): what takes minutes must not begin last."""
-MACHINES = {
-    "integration/etcd/test_": "machines",
-    "integration/etcd/three_units": "more machines",
-    "integration/localjuju": "machines of all kinds",
-}
-"""Stories with models run in three queues, beside one for all other tests."""
+ORDER = ("integration/etcd/", "integration/localjuju", "integration", "simulation", "")
+"""Files run in parallel, and those that take minutes must not start last."""
+_FAILED_STORIES = pytest.StashKey[set[Path]]()
 
 
-def _place_of(item: pytest.Item) -> str:
-    return item.path.relative_to(Path(__file__).parent).as_posix()
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--part", choices=PARTS, help="run one part of the long tests")
 
 
-def _turn_of(item: pytest.Item) -> int:
-    place = _place_of(item)
-    return next(turn for turn, folder in enumerate(ORDER) if place.startswith(folder))
+def _name_of(path: Path) -> str:
+    return path.relative_to(Path(__file__).parent).with_suffix("").as_posix()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leave out other parts and long files. pytest does not ask about a file that was named."""
+    if not collection_path.match("test_*.py"):
+        return None
+    name, part = _name_of(collection_path), config.getoption("--part")
+    if part is not None:
+        return find_part(name) != part or None
+    return (is_long_only(name) and not IS_LONG) or None
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=_turn_of)
-    for item in items:
-        place = _place_of(item)
-        queues = (queue for folder, queue in MACHINES.items() if place.startswith(folder))
-        group = next(queues, place)
-        item.add_marker(pytest.mark.xdist_group(group))
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not IS_LONG:
+        config.hook.pytest_deselected(items=[i for i in items if i.get_closest_marker("long")])
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
+    names = {path: _name_of(path) for path in {item.path for item in items}}
+    turns = {path: [*map(name.startswith, ORDER)].index(True) for path, name in names.items()}
+    items.sort(key=lambda item: turns[item.path])
     problem = _machines_problem()
     for item in items:
+        # A file stays on one worker, and so do the files that share a model.
+        is_shared = item.path.parent.name == "three_units"
+        item.add_marker(pytest.mark.xdist_group("three_units" if is_shared else names[item.path]))
         if problem and item.get_closest_marker("integration"):
             item.add_marker(pytest.mark.skip(reason=problem))
-        if item.get_closest_marker("long") and not os.environ.get("RAFTKV_LONG"):
-            item.add_marker(pytest.mark.skip(reason="only in ./run test-long"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    report = yield
+    if report.failed and item.get_closest_marker("story"):
+        item.config.stash.setdefault(_FAILED_STORIES, set()).add(item.path)
+    return report
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.path in item.config.stash.get(_FAILED_STORIES, set()):
+        pytest.skip("an earlier step of this story failed")
 
 
 @pytest.hookimpl(trylast=True)

@@ -16,7 +16,7 @@ from tests.simulation.clusters.cluster import FAULTS_MIN, OPERATIONS_MIN, SeedRe
 from tests.simulation.clusters.mutants import MUTANTS
 from tests.simulation.clusters.run_seed import Failure, run_seed
 
-SEEDS = int(os.environ.get("SIMULATION_SEEDS", "40"))
+SEEDS = int(os.environ.get("SIMULATION_SEEDS", "20"))
 CHUNK = 5
 _ROOT = Path(__file__).parents[2]
 _REGRESSIONS = [

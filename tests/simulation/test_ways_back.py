@@ -52,7 +52,7 @@ from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.stored_member import Entry, StoredMember, load_files
 from tests.kit.ways_back import SPOOLS
 
-SEEDS = int(os.environ.get("WAYS_BACK_SEEDS", "40"))
+SEEDS = int(os.environ.get("WAYS_BACK_SEEDS", "200" if os.environ.get("RAFTKV_LONG") else "15"))
 MUTANT_SEEDS = 100
 STEPS = 150
 KEYS = [b"%c%02d" % (letter, number) for letter in b"abc" for number in range(12)]

@@ -18,13 +18,19 @@ CREDENTIALS = ("ca.crt", "client.crt", "client.key")
 """What is in it."""
 
 
+def message_of(found: jubilant.statustypes.StatusInfo) -> str:
+    """A status message without the note on a filling disk: that disk may be the host's."""
+    return re.sub(r"[,;] disk \d+ % full", "", found.message)
+
+
 def is_healthy(status: jubilant.Status, members: int, app: str = "etcd") -> bool:
     """Whether every unit says that the cluster is healthy with that many members."""
     units = status.apps[app].units.values()
     noun = "member" if members == 1 else "members"
     text = f"cluster is healthy with {members} {noun}"
     return len(units) == members and all(
-        unit.workload_status.current == "active" and unit.workload_status.message.endswith(text)
+        unit.workload_status.current == "active"
+        and message_of(unit.workload_status).endswith(text)
         for unit in units
     )
 

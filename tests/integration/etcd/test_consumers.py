@@ -121,9 +121,9 @@ def test_the_older_version_of_the_interface_is_answered_in_its_form(related):
     assert user.strip() == "by-hand"
 
 
-def proxied(juju, *arguments: str) -> dict:
+def proxied(juju, *arguments: str, unit: str = "edge/0") -> dict:
     url = "http://127.0.0.1:2379/v2/keys/config/database"
-    done = juju.exec(f"curl -sS --max-time 10 {' '.join(arguments)} {url}", unit="edge/0")
+    done = juju.exec(f"curl -sS --max-time 10 {' '.join(arguments)} {url}", unit=unit)
     answer: dict = json.loads(done.stdout)
     return answer
 

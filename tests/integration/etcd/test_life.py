@@ -20,7 +20,7 @@ import pytest
 from etcd_charm.workload.engines.config_files import bracket
 from kvclient import Client, KvClientError
 from tests.integration.etcd.conftest import EASYRSA, ETCD
-from tests.integration.etcd.stories import Curl, is_healthy, leader_of, wait_healthy
+from tests.integration.etcd.stories import Curl, is_healthy, leader_of, message_of, wait_healthy
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
@@ -159,7 +159,7 @@ def test_a_single_unit_is_founded_with_tls_before_any_authority_is_related(juju)
     juju.deploy(ETCD, "etcd")
     status = wait_healthy(juju, 1)
     unit = status.apps["etcd"].units["etcd/0"]
-    assert unit.workload_status.message == "(leader) cluster is healthy with 1 member"
+    assert message_of(unit.workload_status) == "(leader) cluster is healthy with 1 member"
     assert status.apps["etcd"].version
     assert set(unit.open_ports) <= {"2379-2380/tcp", "2379/tcp", "2380/tcp"}
     plain = subprocess.run(

@@ -17,7 +17,7 @@ from raftkv.server.following.raftkvd_stop import UnconfirmedError
 from raftkv.server.following.switch import Switch
 from tests.simulation.promotions.races import run_race
 
-SEEDS = 6000 if os.environ.get("RAFTKV_LONG") else 300
+SEEDS = 6000 if os.environ.get("RAFTKV_LONG") else 60
 MUTANT_SEEDS = 10_000
 
 
@@ -81,6 +81,7 @@ LUCKY_SEEDS = {let_a_stopped_lookout_end_stops: 481}
 """Tried first, to save time; after a change to the races the others have to find the bug."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "plant",
     [

@@ -28,7 +28,7 @@ from tests.simulation.promotions.world import (
     World,
 )
 
-SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 150
+SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 40
 MUTANT_SEEDS = 300
 
 
@@ -213,6 +213,7 @@ LUCKY_SEEDS = {
 """Tried first, to save time; after a change to the stories the others have to find the bug."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "plant",
     [

@@ -11,6 +11,7 @@ from tests.integration.etcd.stories import (
     is_healthy,
     leader_of,
     list_endpoints,
+    message_of,
     wait_healthy,
 )
 from tests.kit.waiting import wait_for
@@ -118,7 +119,7 @@ def test_auth_goes_off_with_tls_and_comes_on_again(juju, keys):
     juju.config("etcd", {"tls": False})
     juju.wait(
         lambda status: all(
-            unit.workload_status.message.endswith("plain http")
+            message_of(unit.workload_status).endswith("plain http")
             for unit in status.apps["etcd"].units.values()
         ),
         error=jubilant.any_error,

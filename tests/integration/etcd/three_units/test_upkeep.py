@@ -18,6 +18,7 @@ from tests.integration.etcd.stories import (
     leader_of,
     list_advertised,
     list_endpoints,
+    message_of,
     wait_healthy,
 )
 from tests.integration.etcd.test_engine_etcd import find_program
@@ -90,7 +91,7 @@ def test_members_and_the_application_say_how_they_are(juju, keys):
     status = juju.status().apps["etcd"].app_status
     assert status.current == "active"
     news = r"(, \w+ authority replaced \d+ \w+ ago)?"  # by the stories before
-    assert re.fullmatch(f"3 members, tolerates 1 failure{news}", status.message)
+    assert re.fullmatch(f"3 members, tolerates 1 failure{news}", message_of(status))
 
 
 @pytest.mark.long
@@ -221,7 +222,7 @@ def test_tls_is_taken_off_and_put_on_again_under_writes(juju, keys, writer):
 
         def is_switched(status: jubilant.Status, scheme: str = scheme) -> bool:
             units = status.apps["etcd"].units.values()
-            texts = [unit.workload_status.message for unit in units]
+            texts = [message_of(unit.workload_status) for unit in units]
             notes = ", plain http" if scheme == "http" else "3 members"
             return all(text.endswith(notes) for text in texts) and all(
                 url.startswith(f"{scheme}://")

@@ -6,6 +6,7 @@ hears late that its caller has left.
 
 from __future__ import annotations
 
+import os
 import random
 from collections import defaultdict
 from collections.abc import Callable
@@ -22,7 +23,7 @@ from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_g
 from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import METHODS, Answer, OneMember
 
-STORIES = 200
+STORIES = 200 if os.environ.get("RAFTKV_LONG") else 50
 STEPS = 300
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +23,7 @@ from raftkvctl.past import noted_times
 from raftkvctl.past.noted_times import SKEW_S, MemberTimes, NotedTimes, find_agreed
 
 NOON = 1_800_000_000
+SEEDS = range(40 if os.environ.get("RAFTKV_LONG") else 8)
 
 
 class Member:
@@ -272,7 +274,7 @@ def test_a_restart_goes_on_behind_a_gap(member: Member, is_disk_full: bool) -> N
     assert (member.at(5), member.at(300), member.at(370)) == (6, 301, 371)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_no_full_disk_or_outage_hides_a_step_of_the_clock(seed: int, member: Member) -> None:
     chance = random.Random(seed)
     revisions: dict[int, set[int]] = {}
@@ -290,7 +292,7 @@ def test_no_full_disk_or_outage_hides_a_step_of_the_clock(seed: int, member: Mem
             assert not found or seen == {found}
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_no_time_is_wrong_while_a_disk_is_full_now_and_then(seed: int, member: Member) -> None:
     chance = random.Random(seed)
     revisions = [1]
@@ -389,7 +391,7 @@ def test_a_member_that_was_away_contradicts_by_what_it_knows(member: Member, ahe
         find_agreed([wrong, member.known], NOON + 1500)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_no_wrong_clock_decides_while_the_others_come_and_go(seed: int, tmp_path: Path) -> None:
     chance = random.Random(seed)
     members = [Member(tmp_path / name) for name in "abc"]

@@ -189,8 +189,7 @@ async def come_and_go(server: Direct, opening: bytes) -> list[str]:
 @pytest.mark.parametrize("opening", OPENINGS)
 @pytest.mark.parametrize("make", [Direct, WithWorker])
 def test_a_connection_takes_itself_apart(make: Callable[[], Direct], opening: str) -> None:
-    gc.collect()
-    gc.freeze()  # so that the next collection is short
+    gc.freeze()  # with earlier garbage, so that the next collection is short
     gc.disable()
     try:
         assert asyncio.run(come_and_go(make(), OPENINGS[opening])) == []

@@ -1,0 +1,233 @@
+"""The life of one cluster: refreshed from the last release, related, rebooted, restored and rebuilt.
+
+The tests are one story on one model. A client writes throughout, and no acknowledged write may be lost.
+"""
+
+import json
+import zipfile
+
+import jubilant
+import pytest
+
+from kvclient import Client, RequestError
+from tests.integration.etcd.conftest import BUCKET, BUNDLE, CONSUMER, EASYRSA, ETCD, TENANT
+from tests.integration.etcd.stories import (
+    Keys,
+    is_healthy,
+    leader_of,
+    list_endpoints,
+    reaches,
+)
+from tests.integration.etcd.test_consumers import TENANT_HOME, fetch_files, proxied
+from tests.integration.etcd.test_refresh import read_programs
+from tests.integration.etcd.three_units.test_upkeep import AGENT
+from tests.kit.bucket_server import find_own_address, serve_bucket
+from tests.kit.releases import LAST_RELEASE, pack_release
+from tests.kit.waiting import wait_for
+from tests.kit.writer import ContinuousWriter
+
+pytestmark = [pytest.mark.integration, pytest.mark.story]
+
+WRITE_INTERVAL_S = 0.2
+NEIGHBOURS = {"easyrsa": EASYRSA, "app": CONSUMER, "tenant": TENANT, "s3-integrator": BUCKET}
+"""The applications to relate to. They share one machine."""
+
+
+def wait_settled(juju, members):
+    def is_settled(status):
+        return is_healthy(status, members) and jubilant.all_agents_idle(status, "etcd")
+
+    return juju.wait(is_settled, error=jubilant.any_error, successes=2)
+
+
+@pytest.fixture(scope="module")
+def release():
+    return pack_release()
+
+
+@pytest.fixture(scope="module")
+def keys(juju, release, tmp_path_factory):
+    juju.model_config({"localjuju-lease-seconds": 5})
+    juju.deploy(release or ETCD, "etcd", num_units=3, storage={"data": "loop,1G"})
+    wait_settled(juju, 3)
+    return Keys(juju, tmp_path_factory.mktemp("credentials"))
+
+
+@pytest.fixture
+def writer(juju, keys):
+    """Writes while a test runs; afterwards every member must have all that was acknowledged."""
+    writer = ContinuousWriter(keys.endpoints, keys.tls, WRITE_INTERVAL_S)
+    writer.start()
+    try:
+        writer.wait_acknowledged(3, timeout_s=30)
+        yield writer
+        keys.endpoints = list_endpoints(juju.status())
+        writer.use_endpoints(keys.endpoints)
+        writer.wait_acknowledged(3, timeout_s=30)
+    finally:
+        writer.stop()
+    for endpoint in keys.endpoints:
+        assert writer.lost([endpoint], keys.tls) == []
+    with Client(keys.endpoints, tls=keys.tls, timeout_s=20) as client:
+        client.delete_prefix("writer/")  # the next writer counts from 1 again
+
+
+@pytest.fixture(scope="module")
+def bucket(juju, keys, tmp_path_factory):
+    address = find_own_address(juju.status().apps["etcd"].units["etcd/0"].public_address)
+    with serve_bucket(address, tmp_path_factory.mktemp("bucket")) as server:
+        yield server
+
+
+def test_the_last_release_is_refreshed(juju, release, writer):
+    if release is None:
+        pytest.skip(f"this clone has no commit {LAST_RELEASE}: git fetch --unshallow")
+    before = read_programs(juju)
+    juju.refresh("etcd", path=ETCD)
+
+    def is_refreshed(status):
+        is_quiet = is_healthy(status, 3) and jubilant.all_agents_idle(status, "etcd")
+        return is_quiet and not read_programs(juju).items() & before.items()
+
+    juju.wait(is_refreshed, error=jubilant.any_error, successes=1)
+    assert juju.run("etcd/0", "health").results["output"].count("is healthy: https://") == 3
+
+
+def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):
+    assert "/storage/data/" in juju.exec("readlink /var/lib/etcd-charm/data", unit="etcd/1").stdout
+    readable = "find /etc/etcd /var/lib/etcd-charm -perm /o+r -name '*.key'"
+    assert juju.exec(readable, unit="etcd/1").stdout == ""
+    assert "PRIVATE KEY" not in juju.cli("show-unit", "etcd/1")
+
+
+def test_every_endpoint_is_related(juju, keys, bucket, tmp_path):
+    agent = tmp_path / "agent.charm"
+    with zipfile.ZipFile(agent, "w") as archive:
+        for name, text in AGENT.items():
+            entry = zipfile.ZipInfo(name)
+            entry.external_attr = 0o100755 << 16
+            archive.writestr(entry, text)
+    juju.deploy(agent, "agent")
+    machine = None
+    for name, charm in NEIGHBOURS.items():
+        resources = {"raftkv": str(BUNDLE)} if charm == CONSUMER else None
+        juju.deploy(charm, name, resources=resources, to=machine)
+        machine = juju.status().apps[name].units[f"{name}/0"].machine
+    secret = juju.add_secret(
+        "s3", {"access-key": bucket.access_key, "secret-key": bucket.secret_key}
+    )
+    juju.grant_secret(secret, "s3-integrator")
+    place = {"endpoint": bucket.url, "bucket": "backups", "s3-uri-style": "path"}
+    juju.config("s3-integrator", {**place, "credentials": secret})
+    for ours, theirs in {
+        "certificates": "easyrsa:client",
+        "db": "app:store",
+        "proxy": "app:proxy",
+        "etcd-client": "tenant:etcd",
+        "s3-parameters": "s3-integrator",
+        "cos-agent": "agent",
+    }.items():
+        juju.integrate(f"etcd:{ours}", theirs)
+
+    def is_served(status):
+        tenant = status.apps["tenant"].units["tenant/0"].workload_status.message
+        is_ready = jubilant.all_active(status, "app") and "3 endpoint(s)" in tenant
+        return is_ready and is_healthy(status, 3) and jubilant.all_agents_idle(status)
+
+    juju.wait(is_served, error=jubilant.any_error)
+
+
+def test_the_tls_provider_signs_the_servers(juju, keys, tmp_path_factory):
+    def is_signed(status):
+        look = "openssl x509 -noout -issuer -in /etc/etcd/tls/server.crt"
+        units = status.apps["etcd"].units
+        return all("easyrsa" in juju.exec(look, unit=unit).stdout for unit in units)
+
+    juju.wait(is_signed, error=jubilant.any_error, successes=1)
+    keys.tls = Keys(juju, tmp_path_factory.mktemp("credentials")).tls  # with the provider's CA
+    assert keys.put("signed", "yes")
+
+
+def test_related_applications_use_the_cluster(juju, keys, tmp_path):
+    wait_for(lambda: keys.get("consumers/app/0") is not None, 60, "the application writes")
+
+    def is_proxied():
+        try:
+            return "node" in proxied(juju, "-XPUT", "-d", "value=db-1", unit="app/0")
+        except jubilant.TaskError:
+            return False
+
+    wait_for(is_proxied, 60, "the proxy serves")
+    tls = fetch_files(juju, "tenant/0", TENANT_HOME, tmp_path)
+    with Client(keys.endpoints, tls=tls, timeout_s=20) as client:
+        assert client.get("/tenant/tenant/0") == b"1"
+        with pytest.raises(RequestError, match="permission denied"):
+            client.get("consumers/app/0")
+
+
+def test_the_monitoring_agent_finds_the_metrics(juju, keys):
+    (relation,) = json.loads(juju.cli("show-unit", "agent/0", "--format", "json"))["agent/0"][
+        "relation-info"
+    ]
+    ((unit, entry),) = (one for one in relation["related-units"].items() if one[1].get("in-scope"))
+    job = json.loads(entry["data"]["config"])["metrics_scrape_jobs"][0]
+    page = juju.exec(
+        f"curl -sS http://{job['static_configs'][0]['targets'][0]}/metrics", unit=unit
+    )
+    assert "\netcd_server_has_leader 1\n" in page.stdout
+
+
+def test_a_removed_relation_revokes_its_access(juju, keys):
+    juju.remove_application("app", "tenant", "agent")
+    juju.wait(lambda status: not {"app", "tenant", "agent"} & set(status.apps), successes=1)
+    leader = leader_of(wait_settled(juju, 3))
+    assert "db-app-" not in juju.run(leader, "list-certificates").results["output"]
+
+
+def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys):
+    leader = leader_of(juju.status())
+    assert "id" in juju.run(leader, "snapshot").results["snapshot"]
+    good = keys.put("kept", "after the snapshot")
+    mistake = keys.put("kept", "by mistake")
+    juju.wait(lambda _: reaches(juju, leader, mistake), successes=1)
+    assert (
+        juju.run(leader, "restore", {"revision": good}, wait=300).results["restore"]["state"]
+        == "started"
+    )
+    wait_settled(juju, 3)
+    assert keys.get("kept") == "after the snapshot"
+    assert keys.put("restored", "yes") > mistake, "revisions never go back"
+    juju.remove_relation("etcd:s3-parameters", "s3-integrator")
+
+
+def test_every_machine_reboots(juju, writer):
+    units = juju.status().apps["etcd"].units
+    for fault in ("crash", "start"):
+        juju.cli("fault", fault, *units)
+    writer.wait_acknowledged(3, timeout_s=120)
+    wait_settled(juju, 3)
+
+
+def test_a_lost_quorum_is_rebuilt_from_the_survivor(juju, keys):
+    survivor = leader_of(juju.status())
+    others = [unit for unit in juju.status().apps["etcd"].units if unit != survivor]
+    cluster = juju.run(survivor, "members").results["cluster-id"]
+    last = keys.put("last", "kept")
+    keys.endpoints = [f"https://{juju.status().apps['etcd'].units[survivor].public_address}:2379"]
+    assert keys.get("last") == "kept"
+    juju.cli("fault", "crash", *others)
+    juju.run(survivor, "rebuild-cluster", {"confirm": cluster})
+    juju.remove_unit(*others, force=True)
+    wait_settled(juju, 1)
+    assert keys.get("last") == "kept"
+    assert keys.put("rebuilt", "yes") > last
+
+
+def test_the_only_unit_is_replaced_after_its_agent_has_restarted(juju, keys, writer):
+    (former,) = juju.status().apps["etcd"].units
+    juju.cli("fault", "restart-agent", former)
+    juju.add_unit("etcd")
+    juju.remove_unit(former)
+    juju.wait(lambda status: former not in status.apps["etcd"].units and is_healthy(status, 1))
+    keys.endpoints = list_endpoints(juju.status())
+    assert keys.get("last") == "kept"

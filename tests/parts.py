@@ -1,0 +1,74 @@
+"""Which tests run when. Patterns are paths below ``tests/``, without ``.py``.
+
+``./run test`` runs everything except the files in ``LONG_ONLY`` and the tests marked ``long``. It covers
+ordinary use and single failures. ``./run test-long PART`` runs all tests of one part, with more seeds and
+with time limits.
+"""
+
+from fnmatch import fnmatch
+
+
+def _daemon(names: str) -> tuple[str, ...]:
+    return tuple(f"integration/daemon/test_{name}" for name in names.split())
+
+
+def _charm(names: str) -> tuple[str, ...]:
+    return tuple(f"integration/etcd/test_{name}" for name in names.split())
+
+
+PARTS = {
+    "charm-life": _charm("three_units life consumers authorities lone_members turns"),
+    "charm-operations": ("integration/etcd/three_units/*",),
+    "charm-storage": _charm("*storage btrfs data buckets foreign_snapshot"),
+    "charm-upgrades": _charm("upgrades refresh adoption"),
+    "charm-etcd": _charm("engine_* cluster_view"),
+    "charm-measurements": _charm("measurements"),
+    "manual": ("*/test_pages*",),
+    "charm-options": ("integration/etcd/*",),
+    "localjuju": ("integration/localjuju/*",),
+    "standbys": _daemon("*standby* *promotion* former_primary *_etcd held_commands"),
+    "backups": _daemon("*archive* backups* restore *snapshot* lagging_member withheld* undo"),
+    "disks": _daemon("*disk* power_cut* failed_syncs file_systems *space large_stores"),
+    "faults": _daemon("faults histories partitions *voter* transfers clocks diagnose *leases"),
+    "engine": ("integration/daemon/*",),
+    "clients": ("integration/*", "conformance/*", "differential/*"),
+    "kubernetes": ("kubernetes/*",),
+    "charm-simulations": ("simulation/charm/*",),
+    "simulations": ("simulation/*",),
+    "unit": ("*",),
+}
+"""A file belongs to the first part that matches."""
+
+LONG_ONLY = (
+    *_charm("life consumers cluster_view"),
+    "integration/etcd/three_units/*",
+    *_daemon(
+        """
+        advertised_urls ages archive_behind_proxies archive_of_standbys audit_files
+        backups_under_load clocks dashboard_pictures diagnose disarmed_etcd disk_full
+        empty_first_key ended_archive fair_turns file_systems forced_etcd former_primary
+        freed_space held_commands ignored_children interrupted_commands killed_promotions
+        lagging_member large_stores late_times logins moved_voter nothing_blocks partitions
+        power_cut power_cut_of_log promotions_from_etcd proxy_certificates rights_of_laggards
+        slow_* standby_* standbys_in_circles stopped_etcd transfers twin_standbys unknown_alarms
+        unstarted_standby watch_load withheld_deletions
+        """
+    ),
+)
+"""Sweeps, load, rare faults, and stories that ``test_three_units`` covers in short."""
+
+
+def find_part(name: str) -> str:
+    return next(part for part, patterns in PARTS.items() if _matches(name, patterns))
+
+
+def is_long_only(name: str) -> bool:
+    return _matches(name, LONG_ONLY)
+
+
+def _matches(name: str, patterns: tuple[str, ...]) -> bool:
+    return any(fnmatch(name, pattern) for pattern in patterns)
+
+
+if __name__ == "__main__":
+    print(*PARTS)
