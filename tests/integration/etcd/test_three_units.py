@@ -86,8 +86,10 @@ def test_the_last_release_is_refreshed(juju, release, writer):
     juju.refresh("etcd", path=ETCD)
 
     def is_refreshed(status):
-        is_quiet = is_healthy(status, 3) and jubilant.all_agents_idle(status, "etcd")
-        return is_quiet and not read_programs(juju).items() & before.items()
+        is_quiet = jubilant.all_active(status, "etcd") and jubilant.all_agents_idle(status, "etcd")
+        return (
+            is_quiet and is_healthy(status, 3) and not read_programs(juju).items() & before.items()
+        )
 
     juju.wait(is_refreshed, error=jubilant.any_error, successes=1)
     assert juju.run("etcd/0", "health").results["output"].count("is healthy: https://") == 3

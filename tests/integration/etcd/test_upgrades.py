@@ -8,8 +8,6 @@ import io
 import os
 import re
 import shlex
-import subprocess
-import sys
 import tarfile
 import zipfile
 from collections.abc import Callable, Iterator
@@ -21,15 +19,15 @@ import jubilant
 import pytest
 
 from etcdwire.release import VERSION
-from tests.integration.etcd.conftest import ETCD, ROOT, open_model
+from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.stories import Keys, list_endpoints
 from tests.integration.etcd.test_engine_etcd import find_program
+from tests.kit.releases import LAST_RELEASE, pack_release
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
-LAST_RELEASE = "a9408a65"
 AS_MEMBER = "'etcd.conf.yml' in ' '.join(__import__('sys').argv)"
 PUT = ("raftkv/api/v3/kv.py", "put")
 DEFECTS = {
@@ -82,17 +80,10 @@ def make_bundle(folder: Path, defect: str) -> Path:
 
 
 @pytest.fixture
-def last_release(tmp_path: Path) -> Path:
+def last_release() -> Path:
     if given := os.environ.get("FORMER_CHARM"):
         return Path(given)
-    command = ["git", "archive", LAST_RELEASE]
-    made = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if made.returncode != 0:
-        pytest.skip(f"this clone has no commit {LAST_RELEASE}: git fetch --unshallow")
-    subprocess.run(["tar", "x"], input=made.stdout, cwd=tmp_path, check=True)
-    (tmp_path / ".cache").symlink_to(ROOT / ".cache")
-    subprocess.run([sys.executable, "tools/pack.py", "--only", "here"], cwd=tmp_path, check=True)
-    return tmp_path / "dist/here/etcd.charm"
+    return pack_release() or pytest.skip(f"no commit {LAST_RELEASE} here: git fetch --unshallow")
 
 
 class Story:
