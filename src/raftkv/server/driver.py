@@ -30,8 +30,6 @@ from raftkv.api.freshness import Freshness
 from raftkv.api.host import Limits, Logins, Recheckable, SnapshotSource
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import JwtLogins, SimpleLogins
-from raftkv.api.measures.figures import Figures
-from raftkv.api.services import new_method_counters
 from raftkv.api.turns import Turns
 from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.auth.tokens import SimpleTokens
@@ -72,7 +70,7 @@ from raftkv.server.disks.threads import LogThread
 from raftkv.server.failures import notify_failed
 from raftkv.server.following.part import Following
 from raftkv.server.held_writes import HeldWrites
-from raftkv.server.new_replica import make_replica
+from raftkv.server.new_replica import make_figures, make_replica
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
@@ -96,16 +94,6 @@ SPACE_EVERY_S: Final = 1.0
 _LOG: Final = logging.getLogger("raftkv")
 
 
-def _make_figures(config: Config, opened: Opened) -> Figures:
-    wal = opened.wal
-    return Figures(
-        new_method_counters(are_timed=config.times_calls),
-        count_log_bytes=lambda: wal.written_bytes,
-        started_s=time.time(),
-        slow_turn_s=config.slow_turn_s,
-    )
-
-
 class Driver:
     """One running member (``api.host.Host``)."""
 
@@ -127,7 +115,7 @@ class Driver:
         self.strict_reconfig = config.strict_reconfig
         self.new_voters_wait = config.new_voters_wait
         self.limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
-        self.figures = _make_figures(config, opened)
+        self.figures = make_figures(config, opened)
         self.headers = HeaderEncoder(self.cluster_id, self.member_id)
         self.machine = opened.machine
         self.machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)

@@ -1,9 +1,12 @@
-"""The replica of a member that starts, by its flags and its files."""
+"""Builds the replica and the metrics of a starting member from its flags and files."""
 
 from __future__ import annotations
 
 import random
+import time
 
+from raftkv.api.measures.figures import Figures
+from raftkv.api.services import new_method_counters
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.step import Replica
 from raftkv.server.disks.data_dir import Opened
@@ -20,3 +23,13 @@ def make_replica(config: Config, opened: Opened) -> Replica:
     )
     seed = random.SystemRandom().getrandbits(64)
     return Replica(settings, opened.boot, opened.machine, seed, config.election_ms)
+
+
+def make_figures(config: Config, opened: Opened) -> Figures:
+    wal = opened.wal
+    return Figures(
+        new_method_counters(are_timed=config.times_calls),
+        count_log_bytes=lambda: wal.written_bytes,
+        started_s=time.time(),
+        slow_turn_s=config.slow_turn_s,
+    )

@@ -47,6 +47,22 @@ def add_commands(
         allow_abbrev=False,
     )
     command.add_argument("file", type=Path)
+    _add_restore_flags(command)
+    archived.add_flags(command, is_required=False)
+    command.set_defaults(run=_snapshot_restore)
+    command = inner.add_parser(
+        "replay",
+        help="write a snapshot with later changes as a new one, for etcd's own tools too",
+        parents=[common],
+        allow_abbrev=False,
+    )
+    command.add_argument("file", type=Path)
+    command.add_argument("target", type=Path, metavar="NEW")
+    archived.add_flags(command, is_required=True)
+    command.set_defaults(run=_snapshot_replay)
+
+
+def _add_restore_flags(command: argparse.ArgumentParser) -> None:
     command.add_argument("--name", default="default", help="name of the restored member")
     command.add_argument("--data-dir", default="", help="new data directory; default: NAME.etcd")
     command.add_argument(
@@ -81,18 +97,6 @@ def add_commands(
         action="store_true",
         help="mark all revisions before the new one as compacted",
     )
-    archived.add_flags(command, is_required=False)
-    command.set_defaults(run=_snapshot_restore)
-    command = inner.add_parser(
-        "replay",
-        help="write a snapshot with later changes as a new one, for etcd's own tools too",
-        parents=[common],
-        allow_abbrev=False,
-    )
-    command.add_argument("file", type=Path)
-    command.add_argument("target", type=Path, metavar="NEW")
-    archived.add_flags(command, is_required=True)
-    command.set_defaults(run=_snapshot_replay)
 
 
 def _add_hashkv(
