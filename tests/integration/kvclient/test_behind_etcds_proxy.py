@@ -17,6 +17,8 @@ from tests.kit.engines import engine
 from tests.kit.servers import PATIENT_S, Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 TTL_S = 3
 
 
