@@ -40,18 +40,21 @@ PARTS = {
 """A file belongs to the first part that matches."""
 
 LONG_ONLY = (
-    *_charm("life consumers cluster_view"),
+    *_charm("life consumers cluster_view networks"),
+    "integration/clients/test_http_clients",
+    "integration/localjuju/plain/test_killed_agent",
     "integration/etcd/three_units/*",
     *_daemon(
         """
-        advertised_urls ages archive_behind_proxies archive_of_standbys audit_files
+        advertised_urls ages archive_behind_proxies archive_of_standbys archiver audit_files
         backups_under_load clocks dashboard_pictures diagnose disarmed_etcd disk_full
         empty_first_key ended_archive fair_turns file_systems forced_etcd former_primary
         freed_space held_commands ignored_children interrupted_commands killed_promotions
-        lagging_member large_stores late_times logins moved_voter nothing_blocks partitions
-        power_cut power_cut_of_log promotions_from_etcd proxy_certificates rights_of_laggards
-        slow_* standby_* standbys_in_circles stopped_etcd transfers twin_standbys unknown_alarms
-        unstarted_standby watch_load withheld_deletions
+        lagging_member large_ranges large_stores last_voter late_times limits logins moved_voter
+        new_voters nothing_blocks partitions peer_links power_cut power_cut_of_log
+        promotions_from_etcd proxy_certificates restart_flags rights_of_laggards shared_ports slow_*
+        special_requests standby_* standbys_in_circles stopped_etcd transfers twin_standbys
+        unknown_alarms unstarted_standby watch_load withheld_deletions
         """
     ),
 )

@@ -188,6 +188,7 @@ def replay(archived: Archived, target: Path, *flags: str) -> str:
     return control("snapshot", "replay", *files, *flags)
 
 
+@pytest.mark.long
 def test_the_name_of_a_replayed_snapshot_is_synced(
     archived: Archived, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -286,6 +287,7 @@ def test_a_missing_segment_is_named_with_the_last_revision(
     assert done.returncode == 0
 
 
+@pytest.mark.long
 def test_a_snapshot_does_not_pass_for_the_end_of_an_archive_that_has_stopped(
     archived: Archived, tmp_path: Path
 ) -> None:
@@ -300,6 +302,7 @@ def test_a_snapshot_does_not_pass_for_the_end_of_an_archive_that_has_stopped(
     assert f"revision {archived.last}, is later than the end, {first.last}" in said
 
 
+@pytest.mark.long
 def test_a_snapshot_that_a_restore_refuses_does_not_reach_the_end(
     archived: Archived, tmp_path: Path
 ) -> None:
@@ -310,6 +313,7 @@ def test_a_snapshot_that_a_restore_refuses_does_not_reach_the_end(
     assert f"\n{rotten}: the hash does not match" in done.stdout
 
 
+@pytest.mark.long
 def test_a_snapshot_has_the_revision_that_a_restore_raised(tmp_path: Path) -> None:
     before, raised, changes = tmp_path / "before.db", tmp_path / "raised.db", tmp_path / "changes"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
@@ -397,6 +401,7 @@ def test_history_and_revert_reach_behind_a_compaction(
         assert f"begins at revision {first}" in capsys.readouterr().err
 
 
+@pytest.mark.long
 def test_a_revert_from_an_archive_beside_a_writer(tmp_path: Path) -> None:
     """A key is written for the first time in a long time after the archive was read."""
     changes = tmp_path / "changes"
@@ -416,6 +421,7 @@ def test_a_revert_from_an_archive_beside_a_writer(tmp_path: Path) -> None:
         assert dict(client.get_prefix("app/")) == {b"app/a": b"1", b"app/b": b"1"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_revert_between_random_writes_is_exact(seed: int, tmp_path: Path) -> None:
     """Others write after each of its steps; what they wrote after it had looked stays."""
@@ -472,6 +478,7 @@ def test_a_revert_between_random_writes_is_exact(seed: int, tmp_path: Path) -> N
                 assert after.get(key) == (before if key in later else states[target]).get(key)
 
 
+@pytest.mark.long
 def test_an_archive_may_grow_while_it_is_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -497,6 +504,7 @@ def test_an_archive_may_grow_while_it_is_read(
             read_rows(client, [b"k"], history.last_revision)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("deleted", ["xy", "xyk"])
 def test_an_archive_of_another_cluster_is_good_only_for_one_that_took_over(
     deleted: str,
@@ -542,6 +550,7 @@ def test_an_archive_of_another_cluster_is_good_only_for_one_that_took_over(
         assert f"does not have its revision {last}" in capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["raftkv", "etcd"])
 def test_an_archive_from_before_a_restore_is_refused(
     engine: str,
@@ -576,6 +585,7 @@ def test_an_archive_from_before_a_restore_is_refused(
     assert capsys.readouterr().err.count("is of this cluster before it was restored") == 3
 
 
+@pytest.mark.long
 def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
     metrics = tmp_path / "archive.prom"
     with (
@@ -599,6 +609,7 @@ def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
         assert verify(disk).runs == (Span(revision, last),)
 
 
+@pytest.mark.long
 def test_archiving_goes_on_when_its_messages_cannot_be_written(tmp_path: Path) -> None:
     changes = tmp_path / "changes"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
@@ -618,6 +629,7 @@ def test_archiving_goes_on_when_its_messages_cannot_be_written(tmp_path: Path) -
             archiving.wait()
 
 
+@pytest.mark.long
 def test_metrics_that_cannot_be_written_are_reported_once(tmp_path: Path) -> None:
     changes, metrics = tmp_path / "changes", tmp_path / "missing/archive.prom"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
@@ -631,6 +643,7 @@ def test_metrics_that_cannot_be_written_are_reported_once(tmp_path: Path) -> Non
         assert archiving.communicate(timeout=30)[1].count(f"cannot write {metrics}") == 1
 
 
+@pytest.mark.long
 def test_the_metrics_show_a_gap(tmp_path: Path) -> None:
     changes, metrics = tmp_path / "changes", tmp_path / "archive.prom"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
@@ -653,6 +666,7 @@ def test_the_metrics_show_a_gap(tmp_path: Path) -> None:
         assert [archive_one(), archive_one()] == [compacted + 1, compacted + 1]
 
 
+@pytest.mark.long
 def test_all_is_kept_when_the_whole_cluster_is_lost(tmp_path: Path) -> None:
     changes = tmp_path / "changes"
     changes.mkdir()
@@ -682,6 +696,7 @@ def test_all_is_kept_when_the_whole_cluster_is_lost(tmp_path: Path) -> None:
     assert history.leases == {lease: 7200}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["raftkv", "etcd"])
 def test_a_cluster_that_lost_changes_is_noticed_at_once(engine: str, tmp_path: Path) -> None:
     """Who only waits for the next revision hears nothing until the cluster has got there again."""
@@ -703,6 +718,7 @@ def test_a_cluster_that_lost_changes_is_noticed_at_once(engine: str, tmp_path: P
                 following.stop()
 
 
+@pytest.mark.long
 def test_the_raft_leader_is_left_alone(tmp_path: Path) -> None:
     kept: list[str] = []
     with Cluster("raftkv", tmp_path, size=3) as cluster, cluster.client() as client:
@@ -719,6 +735,7 @@ def test_the_raft_leader_is_left_alone(tmp_path: Path) -> None:
         assert status.member_id != status.leader_id
 
 
+@pytest.mark.long
 def test_no_snapshot_reaches_the_end_across_two_histories(tmp_path: Path) -> None:
     """Somebody has merged the folders of two lives of a cluster."""
     snapshot, later, merged = tmp_path / "first.db", tmp_path / "later.db", tmp_path / "merged"
@@ -751,6 +768,7 @@ def test_no_snapshot_reaches_the_end_across_two_histories(tmp_path: Path) -> Non
     assert f"{later}: revision 4, reaches the end, 4" in done.stdout
 
 
+@pytest.mark.long
 def test_a_snapshot_is_followed_on_its_own_way_through_overlapping_segments(
     tmp_path: Path,
 ) -> None:

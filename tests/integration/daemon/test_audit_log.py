@@ -84,6 +84,7 @@ def test_who_changed_what(tmp_path: Path) -> None:
     assert file.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.long
 def test_writes_that_a_worker_process_gathers(tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
     flags = (f"--audit-log={file}", "--workers=1")
@@ -147,6 +148,7 @@ def test_it_goes_on_in_a_new_file_after_sighup(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.long
 def test_its_files_are_bounded_at_any_rate(tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
     flags = (f"--audit-log={file}", "--audit-log-maxsize=1", "--audit-log-maxbackup=2")
@@ -162,6 +164,7 @@ def test_its_files_are_bounded_at_any_rate(tmp_path: Path) -> None:
         assert kept == keys[-len(kept) :], "the newest are there"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mishap", ["moved", "no files"])
 def test_the_bound_outlasts_a_mishap(mishap: str, tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
@@ -184,6 +187,7 @@ def test_the_bound_outlasts_a_mishap(mishap: str, tmp_path: Path) -> None:
         wait_for(lambda: file.exists() and not file.stat().st_size, 10, "a new file is begun")
 
 
+@pytest.mark.long
 def test_a_search_does_not_take_the_newest_file_for_one_that_was_deleted(tmp_path: Path) -> None:
     """ext4 gives a new file the inode of the last one that was deleted."""
     file, oldest = tmp_path / "audit.log", tmp_path / "audit.log-20200101T000000Z-000"
@@ -197,6 +201,7 @@ def test_a_search_does_not_take_the_newest_file_for_one_that_was_deleted(tmp_pat
         files.search(wanted, 0, found.next_file_id, found.next_offset)
 
 
+@pytest.mark.long
 def test_half_a_line_takes_no_other_with_it(tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
     file.write_text('{"time":"2026-')
@@ -207,6 +212,7 @@ def test_half_a_line_takes_no_other_with_it(tmp_path: Path) -> None:
     assert json.loads(file.read_text().splitlines()[-1])["key"] == "first"
 
 
+@pytest.mark.long
 def test_keys_of_version_2_leave_a_line_when_they_expire(tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
     flags = (f"--audit-log={file}", "--enable-v2=true")
@@ -223,6 +229,7 @@ def test_keys_of_version_2_leave_a_line_when_they_expire(tmp_path: Path) -> None
     ]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("strace") is None, reason="no strace here")
 def test_expiries_that_outlast_the_time_limit_have_their_lines(tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
@@ -248,6 +255,7 @@ def test_expiries_that_outlast_the_time_limit_have_their_lines(tmp_path: Path) -
     assert list_ends() == ["EXPIRE /v2/keys/brief", "LeaseExpire"]
 
 
+@pytest.mark.long
 def test_a_full_disk_holds_nobody_up(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, flags=("--audit-log=/dev/full",)) as cluster:
         with cluster.client() as client:
@@ -263,6 +271,7 @@ def test_a_full_disk_holds_nobody_up(tmp_path: Path) -> None:
         assert member.stop() == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("attribute", ["+a", "-a"])
 def test_no_line_is_lost_or_torn_on_a_disk_that_was_full(attribute: str, tmp_path: Path) -> None:
     """A file with ``chattr +a`` cannot be cut back to its last whole line."""
@@ -286,6 +295,7 @@ def test_no_line_is_lost_or_torn_on_a_disk_that_was_full(attribute: str, tmp_pat
             assert [line["revision"] for line in read_lines(file)] == list(range(2, last + 1))
 
 
+@pytest.mark.long
 def test_what_nobody_reads_is_dropped_and_counted(tmp_path: Path) -> None:
     file = tmp_path / "audit"
     os.mkfifo(file)
@@ -307,6 +317,7 @@ def test_what_nobody_reads_is_dropped_and_counted(tmp_path: Path) -> None:
     assert 0 < dropped < large
 
 
+@pytest.mark.long
 def test_a_search_says_that_requests_were_dropped(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -320,6 +331,7 @@ def test_a_search_says_that_requests_were_dropped(
             assert capsys.readouterr().err == told
 
 
+@pytest.mark.long
 def test_the_last_changes_are_told_whatever_lies_beside_the_log(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -356,6 +368,7 @@ def test_the_last_changes_are_told_whatever_lies_beside_the_log(
         assert parse_time(json.loads(capsys.readouterr().out)[-1]["time"]) == start_s + 5001
 
 
+@pytest.mark.long
 def test_a_linked_file_is_searched_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -431,6 +444,7 @@ def test_who_changed_a_key_is_told_by_all_members(tmp_path: Path) -> None:
         assert len(missing.stdout.splitlines()) == 3
 
 
+@pytest.mark.long
 def test_a_wrong_clock_neither_hides_a_change_nor_moves_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -459,6 +473,7 @@ def test_a_wrong_clock_neither_hides_a_change_nor_moves_it(
             assert re.search(r"The clock of m1 is (35\d\d|3600) s behind", told.err)
 
 
+@pytest.mark.long
 def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
     """It cannot open a pipe that nobody reads, so its start waits there."""
     file = tmp_path / "audit"
@@ -479,6 +494,7 @@ def test_sighup_ends_no_member_that_starts(tmp_path: Path) -> None:
         cluster.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("workers", [0, 1])
 def test_a_write_under_way_at_a_stop_has_its_line(workers: int, tmp_path: Path) -> None:
     """It has no quorum now, and may be carried out once there is one."""
@@ -502,6 +518,7 @@ def test_a_write_under_way_at_a_stop_has_its_line(workers: int, tmp_path: Path) 
     assert [line["key"] for line in read_lines(file)] == ["late"]
 
 
+@pytest.mark.long
 def test_a_stop_ends_a_waiting_lock_quietly(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, flags=["--workers=1"]) as cluster, cluster.client() as client:
         (member,) = cluster.members
@@ -516,6 +533,7 @@ def test_a_stop_ends_a_waiting_lock_quietly(tmp_path: Path) -> None:
             assert member.stop() == 0
 
 
+@pytest.mark.long
 def test_a_file_that_was_deleted_is_made_again(tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
     with Cluster("raftkv", tmp_path, flags=(f"--audit-log={file}",)) as cluster:
@@ -525,6 +543,7 @@ def test_a_file_that_was_deleted_is_made_again(tmp_path: Path) -> None:
         wait_for(lambda: file.exists() and read_lines(file), 10, "the line is in a new file")
 
 
+@pytest.mark.long
 def test_lines_wait_while_a_deleted_file_cannot_be_made_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -544,6 +563,7 @@ def test_lines_wait_while_a_deleted_file_cannot_be_made_again(
         assert [line["revision"] for line in read_lines(file)] == [revision]
 
 
+@pytest.mark.long
 def test_lines_that_wait_for_a_disk_that_hangs_count_as_missing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -563,6 +583,7 @@ def test_lines_that_wait_for_a_disk_that_hangs_count_as_missing(
             wait_for(lambda: run(command) == 0, 10, "nothing waits")
 
 
+@pytest.mark.long
 def test_a_log_that_cannot_be_read_again_counts_as_missing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -578,6 +599,7 @@ def test_a_log_that_cannot_be_read_again_counts_as_missing(
         assert "keeps no audit log in a file" in capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_log", [True, False])
 def test_sighup_waits_for_the_settings(has_log: bool, tmp_path: Path) -> None:
     """They come through a pipe. Without an audit log the signal ends the member, as any program."""
@@ -604,6 +626,7 @@ def test_sighup_waits_for_the_settings(has_log: bool, tmp_path: Path) -> None:
         cluster.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_auth", [False, True])
 def test_a_revocation_names_a_key_that_came_through_another_member(
     tmp_path: Path, *, has_auth: bool
@@ -635,6 +658,7 @@ def test_a_revocation_names_a_key_that_came_through_another_member(
     assert named == [str(number) for number in range(50)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("workers", [0, 1])
 def test_a_caller_that_was_gone_at_once_is_no_local_one(workers: int, tmp_path: Path) -> None:
     file = tmp_path / "audit.log"
@@ -653,6 +677,7 @@ def test_a_caller_that_was_gone_at_once_is_no_local_one(workers: int, tmp_path: 
     assert read_lines(file)[0]["remote"] == "an unknown address"
 
 
+@pytest.mark.long
 def test_searches_and_passwords_do_not_wait_for_each_other(tmp_path: Path) -> None:
     flags = (f"--audit-log={tmp_path / 'audit.log'}", "--bcrypt-cost=22")  # minutes for one hash
     with Cluster("raftkv", tmp_path, flags=flags) as cluster:

@@ -112,6 +112,7 @@ def test_watch_runs_a_command_for_each_event(cluster: Cluster, running: list[Run
     one.shows(r'"PUT" "exec/a" "x\"y"', '"PUT" "exec/a" "2"', '"DELETE" "exec/a" ""')
 
 
+@pytest.mark.long
 def test_watch_ends_when_its_command_fails(cluster: Cluster, running: list[Running]) -> None:
     with cluster.client() as client:
         revision = client.put(b"fail/a", b"1")
@@ -123,6 +124,7 @@ def test_watch_ends_when_its_command_fails(cluster: Cluster, running: list[Runni
     one.shows('command ["sh" "-c" "exit 3"] error (exit status 3)')
 
 
+@pytest.mark.long
 def test_watches_are_typed_and_progress_is_asked_for(
     cluster: Cluster, running: list[Running]
 ) -> None:
@@ -185,6 +187,7 @@ def test_make_mirror_copies_and_follows(
             assert target.get(b"elsewhere") is None
 
 
+@pytest.mark.long
 def test_make_mirror_outlasts_an_outage_and_repeats_no_write(
     cluster: Cluster, running: list[Running], tmp_path: Path
 ) -> None:
@@ -214,6 +217,7 @@ def test_make_mirror_outlasts_an_outage_and_repeats_no_write(
         assert target.get("outage/b") == b"1"
 
 
+@pytest.mark.long
 def test_check_perf_writes_judges_and_cleans_up(
     cluster: Cluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -236,6 +240,7 @@ def test_check_perf_writes_judges_and_cleans_up(
         client.delete(b"/perf/left")
 
 
+@pytest.mark.long
 def test_check_datascale_tells_the_memory_used(
     cluster: Cluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -248,6 +253,7 @@ def test_check_datascale_tells_the_memory_used(
     assert "PASS: Approximate system memory used" in capsys.readouterr().out
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("typed", ["perf", "datascale --load=l"])
 def test_an_interrupted_check_deletes_its_keys_and_no_history(
     cluster: Cluster, running: list[Running], typed: str
@@ -265,6 +271,7 @@ def test_an_interrupted_check_deletes_its_keys_and_no_history(
         assert client.hash_kv().compact_revision == compacted
 
 
+@pytest.mark.long
 def test_marks_of_a_slow_cluster() -> None:
     load = checks.PerfLoad(10, 1, 1)
     slow = checks.Report([0.6] * 5, elapsed_s=1.0)
@@ -392,6 +399,7 @@ def test_a_member_is_added_in_the_role_that_was_asked_for(
     assert f" added{role}to cluster " in done.stdout
 
 
+@pytest.mark.long
 def test_keep_alive_takes_no_outage_for_the_end_of_a_lease(
     tmp_path: Path, running: list[Running]
 ) -> None:
@@ -414,6 +422,7 @@ def test_keep_alive_takes_no_outage_for_the_end_of_a_lease(
         wait_for(lambda: kept.lines.count(renewed) > before, 30, f"a renewal in {kept.lines}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("typed", ["get lost", "watch lost --rev={}", "watch -i"])
 @pytest.mark.parametrize("is_full", [False, True])
 def test_output_that_cannot_be_written_ends_a_command(
@@ -439,6 +448,7 @@ def test_output_that_cannot_be_written_ends_a_command(
     assert ended == (full if is_full else (141, b""))
 
 
+@pytest.mark.long
 def test_a_streamed_range_passes_an_endpoint_that_is_down(
     tmp_path: Path, running: list[Running]
 ) -> None:
@@ -450,6 +460,7 @@ def test_a_streamed_range_passes_an_endpoint_that_is_down(
         one.shows("there")
 
 
+@pytest.mark.long
 def test_keep_alive_leaves_a_frozen_member_before_the_lease_ends(
     tmp_path: Path, running: list[Running]
 ) -> None:
@@ -466,6 +477,7 @@ def test_keep_alive_leaves_a_frozen_member_before_the_lease_ends(
         wait_for(lambda: kept.lines.count(renewed) > before + 1, 30, "renewals elsewhere")
 
 
+@pytest.mark.long
 def test_keep_alive_holds_no_fields_back(cluster: Cluster, running: list[Running]) -> None:
     with cluster.client() as client:
         lease = f"{client.lease_grant(600).lease_id:x}"

@@ -167,6 +167,7 @@ def test_etcd_starts_on_ours(ours: tuple[Path, dict[str, str], int], tmp_path: P
         process.kill()
 
 
+@pytest.mark.long
 @needs_etcd
 @pytest.mark.parametrize("leaves_count", [123, 124, 125])
 def test_etcd_deletes_from_ours(tmp_path: Path, leaves_count: int) -> None:
@@ -265,6 +266,7 @@ class NoChanges:
         return iter(())
 
 
+@pytest.mark.long
 @needs_etcd
 @pytest.mark.parametrize("is_replayed", [False, True])
 def test_v2_from_before_a_move_to_etcd_does_not_come_back(
@@ -294,6 +296,7 @@ def test_v2_from_before_a_move_to_etcd_does_not_come_back(
             process.kill()
 
 
+@pytest.mark.long
 @needs_etcd
 @pytest.mark.parametrize("is_former", [False, True])
 def test_a_renewal_at_etcd_gives_the_whole_time(
@@ -341,6 +344,7 @@ def test_a_renewal_at_etcd_gives_the_whole_time(
             process.kill()
 
 
+@pytest.mark.long
 @needs_etcd
 def test_an_etcd_that_has_run_is_told_even_as_the_same_member(tmp_path: Path) -> None:
     """The restore of 3.4 keeps our row of that member, so only the start replaces it."""
@@ -368,6 +372,7 @@ def test_an_etcd_that_has_run_is_told_even_as_the_same_member(tmp_path: Path) ->
     assert ids[0] == ids[1]
 
 
+@pytest.mark.long
 @needs_etcd
 @pytest.mark.parametrize("is_former", [False, True])
 def test_a_tool_that_commits_to_a_snapshot_drops_no_v2_in_silence(

@@ -298,6 +298,7 @@ def test_the_old_primary_follows_the_new_one(tmp_path: Path) -> None:
         wait_equal(here, there)  # it follows again by itself: both have the flag
 
 
+@pytest.mark.long
 def test_a_standby_that_was_away_for_too_long_makes_a_new_copy(
     primary: Cluster, tmp_path: Path
 ) -> None:
@@ -331,6 +332,7 @@ def test_a_standby_that_was_away_for_too_long_makes_a_new_copy(
         wait_equal(client, source)
 
 
+@pytest.mark.long
 def test_a_copy_may_take_longer_than_the_primary_keeps_its_history(
     primary: Cluster, tmp_path: Path
 ) -> None:
@@ -366,6 +368,7 @@ def test_a_copy_may_take_longer_than_the_primary_keeps_its_history(
             compacting.join()
 
 
+@pytest.mark.long
 def test_a_deletion_at_the_compacted_revision_arrives(primary: Cluster, tmp_path: Path) -> None:
     with (
         primary.client() as source,
@@ -402,6 +405,7 @@ def find_obstacle(standby: Cluster) -> str:
     return status.error if status.phase == "following" else status.phase
 
 
+@pytest.mark.long
 def test_a_primary_changes_no_more_once_a_standby_took_over(
     primary: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -438,6 +442,7 @@ def test_a_primary_changes_no_more_once_a_standby_took_over(
         assert client.put("a", "2") > last
 
 
+@pytest.mark.long
 def test_a_cluster_that_lost_its_data_does_not_bring_the_old_back(
     primary: Cluster, tmp_path: Path
 ) -> None:
@@ -491,6 +496,7 @@ def test_a_rehearsal_tells_how_it_would_go_and_changes_nothing(
             assert "not promoted: " in capsys.readouterr().err
 
 
+@pytest.mark.long
 def test_a_primary_s_member_that_hangs_does_not_delay_a_promotion(tmp_path: Path) -> None:
     (tmp_path / "primary").mkdir()
     with (
@@ -512,6 +518,7 @@ def test_a_primary_s_member_that_hangs_does_not_delay_a_promotion(tmp_path: Path
         assert answer.pause_us < 5_000_000, "one call to that member takes ten seconds"
 
 
+@pytest.mark.long
 def test_a_standby_of_a_standby_waits_for_that_one(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -532,6 +539,7 @@ def test_a_standby_of_a_standby_waits_for_that_one(
         wait_for(lambda: standby_command(second, "promote", "--dry-run") == 0, 10, "it may now")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [engine("etcd"), engine("newest")])
 def test_a_standby_that_dies_while_it_takes_over_leaves_one_primary(
     engine: str, tmp_path: Path
@@ -568,6 +576,7 @@ def test_a_standby_that_dies_while_it_takes_over_leaves_one_primary(
                 wait_equal(client, source)
 
 
+@pytest.mark.long
 def test_a_standby_without_a_quorum_says_so(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -584,6 +593,7 @@ def test_a_standby_without_a_quorum_says_so(
         wait_for(is_told, 20, "it says so")
 
 
+@pytest.mark.long
 def test_a_promotion_waits_for_the_next_leader(tmp_path: Path) -> None:
     (tmp_path / "primary").mkdir()
     with (
@@ -603,6 +613,7 @@ def test_a_promotion_waits_for_the_next_leader(tmp_path: Path) -> None:
         assert standby_command(standby, "promote") == 0
 
 
+@pytest.mark.long
 def test_a_switch_that_the_standby_has_not_noted_is_left_to_the_operator(tmp_path: Path) -> None:
     """What another standby with the same flags asks of the primary, or a leader of a former version."""
     (tmp_path / "primary").mkdir()
@@ -642,6 +653,7 @@ def test_a_switch_that_the_standby_has_not_noted_is_left_to_the_operator(tmp_pat
             source.put("a", "3")
 
 
+@pytest.mark.long
 def test_a_certificate_that_is_no_longer_accepted_shows_before_a_promotion(tmp_path: Path) -> None:
     """Changes still come over the connection that was made with it."""
     primary = TlsCluster(tmp_path)
@@ -668,6 +680,7 @@ def test_a_certificate_that_is_no_longer_accepted_shows_before_a_promotion(tmp_p
             member.kill()
 
 
+@pytest.mark.long
 def test_a_standby_refuses_from_its_first_moment_on(tmp_path: Path) -> None:
     """Its primary does not answer, and clients may come as soon as it listens.
 
@@ -703,6 +716,7 @@ def test_a_standby_refuses_from_its_first_moment_on(tmp_path: Path) -> None:
         silent.close()
 
 
+@pytest.mark.long
 def test_an_empty_cluster_in_the_primary_s_place_is_not_copied(tmp_path: Path) -> None:
     (tmp_path / "primary").mkdir()
     with (
@@ -729,6 +743,7 @@ def test_an_empty_cluster_in_the_primary_s_place_is_not_copied(tmp_path: Path) -
         assert client.get("a") is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [engine("etcd"), engine("newest")])
 def test_a_learner_among_the_primary_s_members_keeps_nothing_up(
     engine: str, tmp_path: Path
@@ -757,6 +772,7 @@ def test_a_learner_among_the_primary_s_members_keeps_nothing_up(
             wait_equal(client, source)
 
 
+@pytest.mark.long
 def test_who_knows_followers_only_is_told_to_name_the_leader(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -767,6 +783,7 @@ def test_who_knows_followers_only_is_told_to_name_the_leader(
         assert standby_command(cluster, "retire") == 0
 
 
+@pytest.mark.long
 def test_a_rehearsal_tells_that_the_primary_s_leader_is_not_named(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -178,6 +178,7 @@ def test_a_revert_asks_first(
     assert "revision 1000000 is in the future" in capsys.readouterr().err
 
 
+@pytest.mark.long
 def test_a_key_whose_lease_has_ended_is_left_unless_it_may_do_without(
     client: Client, capsys: Output
 ) -> None:
@@ -238,6 +239,7 @@ def test_what_others_write_during_a_revert_stays(
     assert state_of(client, "w/") == {**wanted, b"w/last": b"old"}
 
 
+@pytest.mark.long
 def test_back_to_a_time_that_other_members_know(
     tmp_path: Path, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -276,6 +278,7 @@ def test_back_to_a_time_that_other_members_know(
             assert "since when m" in capsys.readouterr().err
 
 
+@pytest.mark.long
 def test_a_time_is_exact_although_the_leader_was_frozen(tmp_path: Path, capsys: Output) -> None:
     """Others go on writing while it stands still, and it is the one that is asked afterwards."""
     writes: dict[int, tuple[float, float]] = {}
@@ -319,6 +322,7 @@ def test_a_time_is_exact_although_the_leader_was_frozen(tmp_path: Path, capsys: 
         assert told >= 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [engine("raftkv"), engine("etcd"), engine("newest")])
 def test_a_cluster_without_any_change_has_no_history(
     engine: str, tmp_path: Path, capsys: Output
@@ -328,6 +332,7 @@ def test_a_cluster_without_any_change_has_no_history(
     assert not capsys.readouterr().out
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [engine("raftkv"), engine("etcd"), engine("newest")])
 def test_what_is_too_large_keeps_no_other_key_from_going_back(
     kind: str, tmp_path: Path, capsys: Output
@@ -344,6 +349,7 @@ def test_what_is_too_large_keeps_no_other_key_from_going_back(
         assert state_of(client, "") == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [engine("raftkv"), engine("etcd"), engine("newest")])
 @pytest.mark.parametrize("limit", ["--max-txn-ops=7", "--max-request-bytes=20000"])
 def test_a_server_s_limits_keep_nothing_from_being_read(

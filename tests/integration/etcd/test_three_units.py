@@ -168,10 +168,12 @@ def test_related_applications_use_the_cluster(juju, keys, tmp_path):
 
 
 def test_the_monitoring_agent_finds_the_metrics(juju, keys):
-    (relation,) = json.loads(juju.cli("show-unit", "agent/0", "--format", "json"))["agent/0"][
+    unit = "etcd/0"
+    (agent,) = juju.status().apps["etcd"].units[unit].subordinates
+    (relation,) = json.loads(juju.cli("show-unit", agent, "--format", "json"))[agent][
         "relation-info"
     ]
-    ((unit, entry),) = (one for one in relation["related-units"].items() if one[1].get("in-scope"))
+    entry = relation["related-units"][unit]
     job = json.loads(entry["data"]["config"])["metrics_scrape_jobs"][0]
     page = juju.exec(
         f"curl -sS http://{job['static_configs'][0]['targets'][0]}/metrics", unit=unit
