@@ -185,7 +185,8 @@ def test_a_removed_relation_revokes_its_access(juju, keys):
     juju.remove_application("app", "tenant", "agent")
     juju.wait(lambda status: not {"app", "tenant", "agent"} & set(status.apps), successes=1)
     leader = leader_of(wait_settled(juju, 3))
-    assert "db-app-" not in juju.run(leader, "list-certificates").results["output"]
+    lines = juju.run(leader, "list-certificates").results["output"].splitlines()
+    assert {line.split()[-1] for line in lines if line.startswith("db-app-")} == {"revoked"}
 
 
 def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys):
