@@ -33,11 +33,11 @@ NEIGHBOURS = {"easyrsa": EASYRSA, "app": CONSUMER, "tenant": TENANT, "s3-integra
 """The applications to relate to. They share one machine."""
 
 
-def wait_settled(juju, members):
+def wait_settled(juju, members, error=jubilant.any_error):
     def is_settled(status):
         return is_healthy(status, members) and jubilant.all_agents_idle(status, "etcd")
 
-    return juju.wait(is_settled, error=jubilant.any_error, successes=2)
+    return juju.wait(is_settled, error=error, successes=2)
 
 
 @pytest.fixture(scope="module")
@@ -210,7 +210,7 @@ def test_every_machine_reboots(juju, writer):
     for fault in ("crash", "start"):
         juju.cli("fault", fault, *units)
     writer.wait_acknowledged(3, timeout_s=120)
-    wait_settled(juju, 3)
+    wait_settled(juju, 3, error=None)  # a hook that the crash killed fails, and Juju repeats it
 
 
 def test_a_lost_quorum_is_rebuilt_from_the_survivor(juju, keys):
@@ -223,7 +223,7 @@ def test_a_lost_quorum_is_rebuilt_from_the_survivor(juju, keys):
     juju.cli("fault", "crash", *others)
     juju.run(survivor, "rebuild-cluster", {"confirm": cluster})
     juju.remove_unit(*others, force=True)
-    wait_settled(juju, 1)
+    wait_settled(juju, 1, error=None)
     assert keys.get("last") == "kept"
     assert keys.put("rebuilt", "yes") > last
 
