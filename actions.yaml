@@ -97,7 +97,7 @@ snapshot:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Directory for the archive.
+      description: Directory for the archive. It is created if it is missing.
   additionalProperties: false
 restore:
   description: |

@@ -8,9 +8,7 @@ from pathlib import Path
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.reconcile.actions.context import format_size, limit_lines
-from etcd_charm.workload.backups.snapshots import demand_folder
 from etcd_charm.workload.certificates import read_common_name
 
 ARCHIVE = Path("/home/ubuntu/etcd_client_credentials.tar.gz")
@@ -89,11 +87,19 @@ def test_the_command_that_copies_is_printed_on_one_line(bench):
     assert copy.endswith(".tar.gz .\n")
 
 
-def test_snapshots_are_not_written_to_a_mistyped_folder(tmp_path):
-    demand_folder(tmp_path)
-    demand_folder(Path("/home/ubuntu/etcd-snapshots"))
-    with pytest.raises(NeedsOperator, match="mistyped"):
-        demand_folder(tmp_path / "mistyped")
+@pytest.mark.parametrize(
+    ("target", "warns"),
+    [
+        ("/not-mounted/backups", True),
+        ("/", False),
+        ("/home/ubuntu/new", False),
+        ("/dev/new", False),
+    ],
+)
+def test_a_snapshot_warns_of_a_new_folder_on_the_root_disk(bench, target, warns):
+    b = bench()
+    results = run_action(b, "snapshot", b.found(), target=target)
+    assert (f"created {target} on the root disk" in results.get("warning", "")) == warns
 
 
 def test_a_long_list_of_snapshots_fits_into_a_result():

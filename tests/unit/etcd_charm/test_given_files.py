@@ -197,9 +197,13 @@ def test_a_broken_link_is_no_folder(tmp_path, end):
         snapshots.demand_folder(tmp_path / "link/below")
 
 
-def test_no_folder_is_made_outside_the_home():
-    with pytest.raises(NeedsOperator, match="make it or mount it first"):
-        snapshots.demand_folder(SNAPSHOT_FOLDER / "../../../not-mounted")
+def test_a_missing_folder_is_created(tmp_path, monkeypatch):
+    monkeypatch.setattr(snapshots.host, "change_owner", lambda *_: None)
+    monkeypatch.setattr(snapshots.host, "ensure_directory", lambda path, **_: path.mkdir())
+    target = tmp_path / "mnt/etcd-backups"
+    snapshots.demand_folder(target)
+    snapshots.write_for_login_user(target / "archive", lambda path: path.write_text("data"))
+    assert (target / "archive").read_text() == "data"
 
 
 def test_a_mistyped_folder_in_the_home_is_not_listed_as_an_empty_one():

@@ -55,6 +55,7 @@ from etcd_charm.reconcile.relations.backups import (
 from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
+from etcd_charm.workload.backups.snapshots import describe_new_folder
 from etcd_charm.workload.engines.interface import (
     Proof,
     RestoreOptions,
@@ -127,9 +128,9 @@ class SnapshotActions:
         now_s = time.time()
         second = choose_second(facts.unit, facts.units_known, int(now_s))
         self.context.workload.sleep(second - now_s)
+        new_folder = describe_new_folder(target)
         written, place = self._save(facts, target, second)
-        if _is_cut_off(facts):
-            event.set_results({"warning": CUT_OFF})
+        _warn(event, CUT_OFF if _is_cut_off(facts) else "", new_folder)
         shown = {
             "path": str(written.path),
             "sha256": written.sha256,

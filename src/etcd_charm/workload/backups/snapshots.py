@@ -60,19 +60,26 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
 
 
 def demand_folder(target: Path) -> None:
-    """Refuse a folder that is not there: it may be mistyped, or what it is on is not mounted.
+    """Refuse a path that is not a folder and cannot become one.
 
     Raises:
-        NeedsOperator: it is no folder, or does not exist and is not below the home of the login user.
+        NeedsOperator: a file or a broken link is in the way.
     """
     present = next(path for path in (target, *target.parents) if os.path.lexists(path))
     if not present.exists():
         raise NeedsOperator(f"{present} is a broken link: name another folder with target=")
     if not present.is_dir():
         raise NeedsOperator(f"{present} is a file, not a folder: name another one with target=")
-    is_below_home = target.is_relative_to(f"/home/{LOGIN_USER}") and ".." not in target.parts
-    if not target.is_dir() and not is_below_home:
-        raise NeedsOperator(f"there is no folder {target}: make it or mount it first")
+
+
+def describe_new_folder(target: Path) -> str:
+    """Return a warning if writing to a folder creates it on the root disk: a mount may be missing."""
+    if os.path.lexists(target) or target.is_relative_to(f"/home/{LOGIN_USER}"):
+        return ""
+    present = next(path for path in target.parents if path.is_dir())
+    if present.stat().st_dev != Path("/").stat().st_dev:
+        return ""
+    return f"created {target} on the root disk: if you meant another disk, mount it there first"
 
 
 def demand_outside(data: Path, target: Path) -> None:
