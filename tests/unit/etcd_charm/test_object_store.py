@@ -523,3 +523,26 @@ def test_objects_come_back_as_sent_whatever_their_encoding_says(archive):
         store.write("segment", b"rows")
         assert list(store.read_all(["segment"])) == [("segment", b"rows")]
     assert back.getvalue() == archive.read_bytes()
+
+
+@pytest.mark.parametrize("listing", [b"", b"<ListMultipartUploadsResult/>", b"no XML"])
+def test_a_failed_clean_up_does_not_fail_a_backup(tmp_path, listing):
+    objects = {}
+
+    class Store(Answers):
+        def do_PUT(self):
+            objects[self.path] = self.take()
+            self.answer(200, b"", ETag='"1"')
+
+        def do_GET(self):
+            self.answer(200, objects.get(self.path, listing), ETag='"1"')
+
+        def do_HEAD(self):
+            self.do_GET()
+
+    archive = tmp_path / "etcd-snapshot-1.tar.gz"
+    archive.write_bytes(b"data")
+    with serving(Store) as endpoint:
+        bucket = Bucket("backups", "a", "s", endpoint, region="here")
+        snapshot_id = object_store.ObjectStore(bucket).put(archive, "folder")
+    assert objects == {f"/backups/{snapshot_id}": b"data"}

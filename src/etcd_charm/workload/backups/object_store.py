@@ -177,7 +177,7 @@ class ObjectStore(SnapshotStore):
     def _drop_unfinished(self, client: minio.Minio, folder: str) -> None:
         """Free the parts of killed uploads: they are invisible, and they cost money."""
         began_before = datetime.now(timezone.utc) - UNFINISHED
-        with suppress(minio.S3Error):  # not every store tells
+        with suppress(Exception):  # optional, and stores answer this request in many ways
             found = client._list_multipart_uploads(  # noqa: SLF001 - there is no other way
                 self._bucket.name, prefix=self._name(f"{folder}/")
             )
