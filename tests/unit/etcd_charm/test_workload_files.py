@@ -10,6 +10,7 @@ import tarfile
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -609,3 +610,12 @@ def test_an_etcd_is_asked_for_alarms_without_a_request_of_version_2(paths, autho
             assert wanted.client_url in asked.read_text()
         finally:
             os.killpg(watch.pid, signal.SIGKILL)
+
+
+def test_storage_that_is_too_small_is_told_the_size_with_its_reserve(paths, tmp_path, monkeypatch):
+    data = DataDirectory(paths, MemoryFile(paths.memory))
+    with (data.create("token", None) / "wal").open("wb") as file:
+        file.truncate(100 << 20)
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=110 << 20))
+    with pytest.raises(NeedsOperator, match="has 110 MiB free and the data needs 120 MiB"):
+        data.check_target(tmp_path / "storage")

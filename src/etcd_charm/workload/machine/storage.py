@@ -111,9 +111,10 @@ class DataDirectory:
                 "or empty its folder `data`"
             )
         source = Path(self._memory.load().home) / DATA
-        needed = sum(path.stat().st_size for path in source.rglob("*") if path.is_file())
+        size = sum(path.stat().st_size for path in source.rglob("*") if path.is_file())
+        needed = size * SPACE_PERCENT // 100
         free = shutil.disk_usage(target).free
-        if free < needed * SPACE_PERCENT // 100:
+        if free < needed:
             raise NeedsOperator(
                 f"the attached storage has {free >> 20} MiB free and the data needs "
                 f"{needed >> 20} MiB: attach larger storage"
