@@ -209,6 +209,7 @@ def test_without_a_bucket_an_id_is_refused(bench):
             Bucket("b", "a", "s", authorities=PEM),
         ),
         ({"attributes": "sha256=yes, X-Amz-Meta-Place=Oslo"}, Bucket("b", "a", "s")),
+        ({"tls-ca-chain": "null"}, Bucket("b", "a", "s")),
         ({"tls-ca-chain": PEM}, Bucket("b", "a", "s", authorities=PEM)),
     ],
 )

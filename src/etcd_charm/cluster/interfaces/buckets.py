@@ -146,7 +146,7 @@ def _decode_chain(text: str) -> str:
         found = json.loads(text) if text else []
     except ValueError:
         found = text
-    lines = found if isinstance(found, list) else [str(found)]
+    lines = found if isinstance(found, list) else [str(found or "")]
     pem = "\n".join(str(line).strip() for line in lines)
     if not pem or "-----BEGIN" in pem:
         return pem
