@@ -35,9 +35,9 @@ STATUSES = {
 RELATION_EVENTS = {
     "cluster": ("created", "changed", "departed"),
     "certificates": ("created", "changed", "broken"),
-    "db": ("created", "broken"),
-    "proxy": ("created", "broken"),
-    "etcd-client": ("changed", "broken"),
+    "db": ("created", "joined", "changed", "broken"),
+    "proxy": ("created", "joined", "changed", "broken"),
+    "etcd-client": ("joined", "changed", "broken"),
     "s3-parameters": ("created", "changed", "broken"),
     "cos-agent": ("created", "broken"),
 }

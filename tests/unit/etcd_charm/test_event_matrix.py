@@ -212,12 +212,12 @@ def list_events(b: Any, state: testing.State) -> dict[str, Any]:
         elif state.leader:
             events["secret_remove"] = on.secret_remove(secret, revision=1)
     for relation in state.relations:
-        for suffix in ("created", "changed", "departed", "broken"):
+        for suffix in ("created", "joined", "changed", "departed", "broken"):
             is_peer = isinstance(relation, testing.PeerRelation)
-            if is_peer and suffix in {"changed", "departed"} and not relation.peers_data:
+            has_unit = suffix in {"joined", "changed", "departed"}
+            if is_peer and has_unit and not relation.peers_data:
                 continue
             make = getattr(on, f"relation_{suffix}")
-            has_unit = suffix in {"changed", "departed"}
             remote = min(relation.peers_data) if is_peer and has_unit else 0
             events[f"{relation.endpoint.replace('-', '_')}_relation_{suffix}"] = make(
                 relation, **({"remote_unit": remote} if has_unit else {})
@@ -313,3 +313,11 @@ def test_hooks_that_are_not_observed_start_no_python(bench):
             [ROOT / "dispatch"], env=environment, check=False, capture_output=True
         )
         assert done.returncode == code, done
+
+
+@pytest.mark.parametrize("endpoint", ["db", "proxy", "etcd_client"])
+def test_a_resumed_relation_is_noticed_at_once(bench, endpoint):
+    """After `juju resume-relation`, these may be the only hooks that run."""
+    b = bench()
+    wanted = {f"{endpoint}_relation_joined", f"{endpoint}_relation_changed"}
+    assert wanted <= read_observed(b, b.found())
