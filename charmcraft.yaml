@@ -12,7 +12,10 @@ parts:
     plugin: nil
     source: .
     build-packages:
-      - python3-pip
       - python3-venv
     override-build: |
-      python3 tools/pack.py --into "$CRAFT_PART_INSTALL" --arch "$CRAFT_ARCH_BUILD_FOR"
+      # Ubuntu's own setuptools is too old. The charm's lock pins a newer one, and PyYAML.
+      python3 -m venv "$CRAFT_PART_BUILD/../venv"
+      python="$CRAFT_PART_BUILD/../venv/bin/python"
+      grep -E '^(pyyaml|setuptools)==' requirements/charm.txt | cut -d' ' -f1 | xargs "$python" -m pip install
+      "$python" tools/pack.py --into "$CRAFT_PART_INSTALL" --arch "$CRAFT_ARCH_BUILD_FOR"

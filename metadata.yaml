@@ -22,18 +22,22 @@ peers:
 provides:
   db:
     interface: etcd
+    optional: true
     description: Addresses of the members and a client certificate, the same from every unit.
   proxy:
     interface: etcd-proxy
+    optional: true
     description: The peers of the cluster and a client certificate, for a proxy of version 2.
   cos-agent:
     interface: cos_agent
     limit: 1
+    optional: true
     description: |
       An agent of the Canonical Observability Stack on each machine. It gets the
       addresses of the metrics, alert rules and a dashboard.
   etcd-client:
     interface: etcd_client
+    optional: true
     description: |
       The keys below a prefix, for an application that brings its own client certificate; the
       charmed etcd's interface, in both versions.
