@@ -30,13 +30,21 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.histories import name_history
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archives.choice import Present, Restorable
-from etcd_charm.workload.archives.service import ORDER, REPORT, SPOOL, read_order, read_report
+from etcd_charm.workload.archives.service import (
+    ORDER,
+    REPORT,
+    SPOOL,
+    read_order,
+    read_proxy,
+    read_report,
+)
 from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups.object_store import ObjectStore
 from etcd_charm.workload.cluster_view import ask_all
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import schedule_wake
 from etcd_charm.workload.machine import charm_metrics, host
+from etcd_charm.workload.machine.http_proxy import use_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
@@ -461,6 +469,7 @@ def main() -> None:
     """Run as a service."""
     paths = Paths(charm=Path(sys.argv[1]))
     order = read_order(paths.archive / ORDER)
+    use_proxy(read_proxy(paths.archive / ORDER))
     store = ArchiveStore(ObjectStore(order.bucket), order.folder, order.key)
     show = partial(charm_metrics.show_archive, paths)
 

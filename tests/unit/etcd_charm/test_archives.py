@@ -31,7 +31,7 @@ from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
 from etcd_charm.workload.backups.snapshots import pack_snapshot
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
-from etcd_charm.workload.machine import charm_metrics, host
+from etcd_charm.workload.machine import charm_metrics, host, http_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
 from etcdwire.changes.segments import (
@@ -114,6 +114,23 @@ def test_this_charm_and_that_of_47ef7f0_read_each_others_orders(tmp_path, monkey
     assert {*written} == {"bucket", "folder", "key", "age_s", "kept", "urls", "collects", "reads"}
     file.write_text(json.dumps(written | {"reads": "a hash"}))
     assert service.read_order(file) == ORDER
+    assert service.read_proxy(file) == ""
+
+
+@pytest.mark.parametrize(("exempt", "wanted"), [("", "http://me:hush@proxy:3128"), ("*", "")])
+def test_the_archiver_gets_the_models_proxy_in_private(tmp_path, monkeypatch, exempt, wanted):
+    paths = Paths(charm=tmp_path, root=tmp_path)
+    commands, run = note_commands(paths, "multi-user.target")
+    monkeypatch.setattr(host, "run_program", run)
+    hook = {"JUJU_CHARM_HTTPS_PROXY": "http://me:hush@proxy:3128", "JUJU_CHARM_NO_PROXY": exempt}
+    monkeypatch.setattr(http_proxy, "os", SimpleNamespace(environ=hook))
+    service.keep(paths, "etcd/0", ORDER)
+    file = paths.archive / service.ORDER
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert "hush" not in paths.find_unit_file(service.SERVICE).read_text() + repr(commands)
+    hook.clear()
+    http_proxy.use_proxy(service.read_proxy(file))
+    assert http_proxy.find_proxy(ORDER.bucket.endpoint) == wanted
 
 
 @pytest.mark.parametrize("last", ["daemon-reload", "enable", "restart"])

@@ -1,6 +1,6 @@
 """The systemd service of the archiver.
 
-The order has the keys of the bucket, so it is a file of root's, never a command line.
+The order has the bucket's keys and the proxy's password, so only root can read it.
 """
 
 import contextlib
@@ -23,6 +23,7 @@ from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
 from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import charm_metrics, host
+from etcd_charm.workload.machine.http_proxy import find_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SUFFIX
 
@@ -50,6 +51,12 @@ def read_order(path: Path) -> Archiving:
     return Archiving(**{**found, "bucket": Bucket(**bucket), "urls": tuple(found["urls"])})
 
 
+def read_proxy(path: Path) -> str:
+    """Return the URL of the proxy in an order, or an empty string if it has none."""
+    reads = json.loads(path.read_text())["reads"]
+    return str(reads.get("proxy", "")) if isinstance(reads, dict) else ""
+
+
 def read_report(home: Path) -> ArchiveReport:
     """Return how the archiver in a folder is, as it said last."""
     try:
@@ -75,6 +82,7 @@ def keep(paths: Paths, unit: str, wanted: Archiving) -> None:
     """Have the service do what is wanted; it restarts when that, its certificate or its code changes."""
     fields = asdict(wanted)
     later = {name: fields.pop(name) for name in LATER_FIELDS}
+    later["proxy"] = find_proxy(wanted.bucket.endpoint)
     order = json.dumps(fields | {"reads": {"files": _hash_files(paths), **later}})
     file, text = paths.find_unit_file(SERVICE), _render(paths, unit, collects=wanted.collects)
     host.ensure_directory(paths.archive, mode=0o700)
