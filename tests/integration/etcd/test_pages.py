@@ -110,7 +110,7 @@ def test_restore(juju, shell, keys):
     path = juju.run("etcd/leader", "snapshot").results["snapshot"]["path"]
     keys.put("greeting", "mistake")
     page = Page("docs/how-to/restore.md", shell)
-    page.replace("<snapshot.path>", path)
+    page.replace("<path>", path)
     assert path in page.run("list-snapshots")
     page.run("restore path=", shows="state: started")
     wait_idle(juju)
@@ -204,7 +204,8 @@ def test_upgrade_and_roll_back(juju, shell, keys, tmp_path):
 
     keys.put("written", "before the upgrade")
     page = Page("docs/how-to/upgrade.md", shell)
-    page.replace("./dist/etcd-<version>.charm", "./dist/etcd.charm")
+    page.run("pre-refresh-check")
+    page.run("cp dist")
     page.run("pause-after-unit-refresh")
     page.skip("./run pack", "the test has made the next release")
     page.run("juju refresh", instead=("./dist/etcd.charm", "./next.charm"))
