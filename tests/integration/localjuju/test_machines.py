@@ -232,12 +232,13 @@ def test_nothing_is_left_behind(
     state = tmp_path / "state"
     monkeypatch.setenv("LOCALJUJU_DATA", str(state))
     spaces = len(list_of_namespaces(state))
-    routes = subnet_routes()
     juju = jubilant.Juju(cli_binary=str(JUJU), wait_timeout=300)
     juju.add_model("trace")
     juju.deploy(charm, num_units=2, storage={"hold": "loop,16M"})
     juju.wait(jubilant.all_agents_idle, delay=0.1)
     assert len(traces(state)) > 10
+    subnet = json.loads((state / "network.json").read_text())["subnet"]
+    assert has_route(subnet)
     with contextlib.suppress(jubilant.CLIError):  # where there is neither "blkio" nor "io"
         juju.cli("fault", "slow-disk", "barge/0")
     juju.cli("fault", "disk-full", "barge/0")
@@ -251,7 +252,7 @@ def test_nothing_is_left_behind(
     wait_for(lambda: not state.exists(), 20, "the daemon has gone")
     wait_for(lambda: not traces(state), 20, "its processes have gone")
     assert len(list_of_namespaces(state)) == spaces
-    assert subnet_routes() == routes
+    assert not has_route(subnet)
 
 
 def list_of_namespaces(state: Path) -> set[str]:
@@ -264,9 +265,9 @@ def list_of_namespaces(state: Path) -> set[str]:
     return found
 
 
-def subnet_routes() -> set[str]:
+def has_route(subnet: str) -> bool:
     text = subprocess.run(["ip", "route"], capture_output=True, text=True, check=True).stdout
-    return {line for line in text.splitlines() if "unreachable" in line}
+    return f"unreachable {subnet} " in text
 
 
 def test_a_full_disk_below_the_state_loses_nothing(
