@@ -579,7 +579,7 @@ def test_a_refusal_of_the_newest_request_is_said(bench, field):
     relation = testing.Relation("certificates", remote_app_name="ca")
     state = dataclasses.replace(state, relations={*state.relations, relation})
     state = b.run(b.context.on.relation_created(relation), state)
-    refusal = {"code": 101, "name": "IP_NOT_ALLOWED", "message": "no addresses here"}
+    refusal = {"code": 101, "name": "IP_NOT_ALLOWED", "message": "no", "reason": "IP SANs"}
     rows = json.dumps([{field: b.engine.requests[0], "error": refusal}])
     told = dataclasses.replace(
         state.get_relation(relation.id), remote_app_data={"request_errors": rows}
@@ -589,7 +589,7 @@ def test_a_refusal_of_the_newest_request_is_said(bench, field):
     state = b.run(b.context.on.relation_changed(told), state)
     assert b.engine.prepared[-1].related_server is None
     assert state.unit_status.message.endswith(
-        "waiting for the TLS provider: it refused: no addresses here"
+        "waiting for the TLS provider: it refused: no: IP SANs"
     )
 
 

@@ -141,7 +141,8 @@ def decode_refusal(requests: Iterable[str], bag: Mapping[str, str]) -> str:
         request = str(row.get("csr") or row.get("certificate_signing_request") or "")
         if newest and _end_line(request) == _end_line(newest):
             error = row["error"] if isinstance(row.get("error"), dict) else row
-            return str(error.get("message") or error.get("name") or "no reason given")
+            said = (error.get("message") or error.get("name"), error.get("reason"))
+            return ": ".join(str(part) for part in said if part) or "no reason given"
     return ""
 
 
