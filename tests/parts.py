@@ -43,6 +43,8 @@ LONG_ONLY = (
     *_charm("life consumers cluster_view networks"),
     "integration/clients/test_http_clients",
     "integration/localjuju/plain/test_killed_agent",
+    "integration/localjuju/test_faults",
+    "integration/localjuju/test_foreign",
     "integration/etcd/three_units/*",
     *_daemon(
         """
