@@ -19,10 +19,9 @@ def _charm(names: str) -> tuple[str, ...]:
 PARTS = {
     "charm-life": _charm("three_units life consumers authorities lone_members turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
-    "charm-storage": _charm("*storage btrfs data buckets foreign_snapshot"),
-    "charm-upgrades": _charm("upgrades refresh adoption"),
+    "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
+    "charm-upgrades": _charm("upgrades first_release adoption"),
     "charm-etcd": _charm("engine_* cluster_view"),
-    "charm-measurements": _charm("measurements"),
     "manual": ("*/test_pages*",),
     "charm-options": ("integration/etcd/*",),
     "localjuju": ("integration/localjuju/*",),

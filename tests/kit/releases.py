@@ -1,4 +1,4 @@
-"""The charm of an earlier release, packed from this repository's history."""
+"""Earlier releases, from this repository's history."""
 
 import subprocess
 import sys
@@ -8,19 +8,26 @@ ROOT = Path(__file__).resolve().parents[2]
 LAST_RELEASE = "a9408a65"
 
 
+def unpack_release(commit: str, folder: Path, *paths: str) -> bool:
+    """Write the files of a commit into a folder; return False in a clone without that commit."""
+    command = ["git", "archive", commit, *paths]
+    try:
+        sources = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        return False
+    subprocess.run(["tar", "x"], input=sources, cwd=folder, check=True)
+    return True
+
+
 def pack_release(commit: str = LAST_RELEASE) -> Path | None:
     """Return the charm for this machine's Python; None in a clone without that commit."""
     folder = ROOT / ".cache/releases" / commit
     charm = folder / "dist/here/etcd.charm"
     if charm.exists():
         return charm
-    sources = subprocess.run(
-        ["git", "archive", commit], cwd=ROOT, capture_output=True, check=False
-    )
-    if sources.returncode != 0:
-        return None
     (folder / ".cache").mkdir(parents=True, exist_ok=True)
-    subprocess.run(["tar", "x"], input=sources.stdout, cwd=folder, check=True)
+    if not unpack_release(commit, folder):
+        return None
     wheels = folder / ".cache/pack"
     if not wheels.is_symlink():
         wheels.symlink_to(ROOT / ".cache/pack")

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import io
-import subprocess
-import zipfile
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -13,6 +10,8 @@ from typing import Any
 
 import griffe
 import pytest
+
+from tests.kit.releases import unpack_release
 
 ROOT = Path(__file__).parents[2]
 RELEASES = ("2601019b", "c1ab5204", "47ef7f05", "a9408a65")
@@ -91,12 +90,8 @@ def current() -> griffe.ModulesCollection:
 def test_nothing_released_is_broken(
     release: str, current: griffe.ModulesCollection, tmp_path: Path
 ) -> None:
-    command = ["git", "archive", "--format=zip", release, *(f"src/{name}" for name in PACKAGES)]
-    try:
-        archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    if not unpack_release(release, tmp_path, *(f"src/{name}" for name in PACKAGES)):
         pytest.skip(f"needs commit {release}: use a full clone, or git fetch --unshallow")
-    zipfile.ZipFile(io.BytesIO(archive)).extractall(tmp_path)
     released = load(tmp_path / "src")
     broken = [
         f"{breakage.obj.path}: {breakage.kind.value} ({breakage.old_value})"

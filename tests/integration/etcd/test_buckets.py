@@ -10,6 +10,7 @@ import jubilant
 import pytest
 
 from tests.integration.etcd.conftest import BUCKET, ETCD
+from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
     Keys,
     is_healthy,
@@ -18,7 +19,6 @@ from tests.integration.etcd.stories import (
     reaches,
     wait_healthy,
 )
-from tests.integration.etcd.test_engine_etcd import find_program
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.waiting import wait_for
 

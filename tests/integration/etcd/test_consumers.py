@@ -11,6 +11,7 @@ import jubilant
 import pytest
 
 from kvclient import Client, ClientTLS, KvClientError, RequestError
+from tests.integration.etcd.applications import TENANT_HOME, fetch_files, proxied
 from tests.integration.etcd.conftest import AUTHORITY, BUNDLE, CONSUMER, ETCD, TENANT
 from tests.integration.etcd.stories import Keys, list_endpoints, wait_healthy
 from tests.integration.etcd.test_authorities import read_bags, read_issuer
@@ -19,7 +20,6 @@ from tests.kit.waiting import wait_for
 pytestmark = pytest.mark.integration
 
 HOME = "/var/lib/etcd-consumer"
-TENANT_HOME = "/var/lib/etcd-tenant"
 
 
 @pytest.fixture(scope="module")
@@ -33,14 +33,6 @@ def related(juju):
     wait_healthy(juju, 1)
     juju.wait(lambda status: jubilant.all_active(status, "app", "edge"), successes=1)
     return juju
-
-
-def fetch_files(juju, unit: str, home: str, folder) -> ClientTLS:
-    """Credentials of an application as its unit has them."""
-    files = [folder / name for name in ("ca.crt", "tls.crt", "tls.key")]
-    for file in files:
-        file.write_text(juju.exec(f"cat {home}/{file.name}", unit=unit).stdout)
-    return ClientTLS(*map(str, files))
 
 
 def is_served(endpoint: str, tls: ClientTLS, key: bytes) -> bool:
@@ -119,13 +111,6 @@ def test_the_older_version_of_the_interface_is_answered_in_its_form(related):
     )
     user = related.exec(f"secret-get {answer['secret-user']} username", unit="tenant/0").stdout
     assert user.strip() == "by-hand"
-
-
-def proxied(juju, *arguments: str, unit: str = "edge/0") -> dict:
-    url = "http://127.0.0.1:2379/v2/keys/config/database"
-    done = juju.exec(f"curl -sS --max-time 10 {' '.join(arguments)} {url}", unit=unit)
-    answer: dict = json.loads(done.stdout)
-    return answer
 
 
 def read_proxied(juju) -> str:

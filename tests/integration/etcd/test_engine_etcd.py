@@ -4,16 +4,14 @@ The programs are the distribution's, unpacked below `.cache` (`./run test` fetch
 """
 
 import platform
-import shutil
-import subprocess
 import tarfile
-from pathlib import Path
 
 import jubilant
 import pytest
 
 from kvclient import Client, ClientTLS, KvClientError
-from tests.integration.etcd.conftest import BUNDLE, CONSUMER, ETCD, ROOT, TENANT
+from tests.integration.etcd.conftest import BUNDLE, CONSUMER, ETCD, TENANT
+from tests.integration.etcd.programs import alter_program, find_program
 from tests.integration.etcd.stories import (
     CREDENTIALS,
     Curl,
@@ -24,23 +22,10 @@ from tests.integration.etcd.stories import (
     list_endpoints,
     wait_healthy,
 )
-from tests.kit.servers import NEWEST
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.integration
-
-
-def find_program(name: str, is_newest: bool = False) -> Path:
-    if is_newest:
-        if not (NEWEST / name).is_file():
-            pytest.skip(f"no newest {name} here: ./run test-long builds it where Go is")
-        return NEWEST / name
-    cached = ROOT / ".cache/etcd/usr/bin" / name
-    found = cached if cached.is_file() else shutil.which(name)
-    if found is None:
-        pytest.skip(f"no {name} on this machine: Debian has it in etcd-server and etcd-client")
-    return Path(found)
 
 
 @pytest.fixture(scope="module")
@@ -75,26 +60,6 @@ def test_it_grows_to_three_under_writes(juju, writer):
     writes.wait_acknowledged(20, timeout_s=30)
     for endpoint in list_endpoints(juju.status()):
         assert writes.lost([endpoint], tls) == []
-
-
-def alter_program(program: Path, target: Path, version: str) -> Path:
-    """Write a program of etcd's that says another version, of the same length, and is otherwise it.
-
-    So there is something to roll out, and something that is too old, without a download.
-    """
-    present = (
-        subprocess.run(
-            [program.with_name("etcd"), "--version"], check=True, capture_output=True, text=True
-        )
-        .stdout.split("\n")[0]
-        .rpartition(" ")[2]
-    )
-    assert len(present) == len(version)
-    content = program.read_bytes()
-    assert present.encode() in content
-    target.write_bytes(content.replace(present.encode(), version.encode()))
-    target.chmod(0o755)
-    return target
 
 
 def list_processes(juju) -> dict[str, str]:

@@ -9,8 +9,8 @@ import pytest
 
 from kvclient import Client, KvClientError
 from tests.integration.etcd.conftest import ETCD, open_model
+from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import Keys, leader_of, wait_healthy
-from tests.integration.etcd.test_engine_etcd import find_program
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
 

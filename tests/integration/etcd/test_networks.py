@@ -14,7 +14,6 @@ from tests.integration.etcd.stories import (
     is_healthy,
     leader_of,
     list_advertised,
-    list_endpoints,
     wait_healthy,
 )
 from tests.kit.writer import ContinuousWriter
@@ -22,23 +21,7 @@ from tests.kit.writer import ContinuousWriter
 pytestmark = pytest.mark.integration
 
 
-def test_members_with_ipv6_alone_join_serve_and_leave(tmp_path):
-    with open_model("ipv6") as juju:
-        juju.deploy(ETCD, "etcd", num_units=2)
-        status = wait_healthy(juju, 2)
-        assert all(":" in unit.public_address for unit in status.apps["etcd"].units.values())
-        keys = Keys(juju, tmp_path)
-        keys.put("greeting", "hello")
-        juju.add_unit("etcd")
-        wait_healthy(juju, 3)
-        juju.remove_unit("etcd/0")
-        wait_healthy(juju, 2)
-        keys.endpoints = list_endpoints(juju.status())
-        assert keys.get("greeting") == "hello"
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("network", ["ipv4", "ipv6", "dual", "spaces"])
+@pytest.mark.parametrize("network", ["ipv6", "dual", "spaces"])
 def test_the_life_of_a_cluster(network, tmp_path):
     """Deploy, scale, rotate, snapshot, restore, refresh."""
     has_spaces = network == "spaces"
@@ -46,7 +29,8 @@ def test_the_life_of_a_cluster(network, tmp_path):
     bind = {"cluster": "replication", "db": "access"} if has_spaces else None
     with open_model(family, names) as juju:
         juju.deploy(ETCD, "etcd", num_units=2, bind=bind)
-        wait_healthy(juju, 2)
+        units = wait_healthy(juju, 2).apps["etcd"].units.values()
+        assert network != "ipv6" or all(":" in unit.public_address for unit in units)
         keys = Keys(juju, tmp_path)
 
         def follow() -> None:

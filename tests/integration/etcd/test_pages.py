@@ -15,6 +15,7 @@ import pytest
 
 from kvclient import KvClientError
 from tests.integration.etcd.conftest import ETCD, ROOT, TENANT, open_model
+from tests.integration.etcd.programs import DIGEST, find_program, read_digest, read_digests
 from tests.integration.etcd.stories import (
     Keys,
     is_healthy,
@@ -23,8 +24,6 @@ from tests.integration.etcd.stories import (
     reaches,
     wait_healthy,
 )
-from tests.integration.etcd.test_engine_etcd import find_program
-from tests.integration.etcd.test_refresh import DIGEST, read_digest, read_digests
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.pages import EXAMPLE_TIME, Page, Shell, wait_next_second
 from tests.kit.waiting import wait_for

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.etcd.test_engine_etcd import find_program
+from tests.integration.etcd.programs import find_program
 from tests.kit.authority import Authority
 from tests.kit.pages import EXAMPLE_TIME, ROOT, Page, Shell, read_blocks, wait_next_second
 from tests.kit.waiting import wait_for

@@ -4,8 +4,8 @@ import pytest
 
 from kvclient import Client, KvClientError
 from tests.integration.etcd.conftest import ETCD, open_model
+from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import Keys, wait_healthy
-from tests.integration.etcd.test_engine_etcd import find_program
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

@@ -4,13 +4,14 @@ The tests are one story on one model. A client writes throughout, and no acknowl
 """
 
 import json
-import zipfile
 
 import jubilant
 import pytest
 
 from kvclient import Client, RequestError
+from tests.integration.etcd.applications import TENANT_HOME, fetch_files, pack_agent, proxied
 from tests.integration.etcd.conftest import BUCKET, BUNDLE, CONSUMER, EASYRSA, ETCD, TENANT
+from tests.integration.etcd.programs import read_programs
 from tests.integration.etcd.stories import (
     Keys,
     is_healthy,
@@ -18,9 +19,6 @@ from tests.integration.etcd.stories import (
     list_endpoints,
     reaches,
 )
-from tests.integration.etcd.test_consumers import TENANT_HOME, fetch_files, proxied
-from tests.integration.etcd.test_refresh import read_programs
-from tests.integration.etcd.three_units.test_upkeep import AGENT
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.releases import LAST_RELEASE, pack_release
 from tests.kit.waiting import wait_for
@@ -103,13 +101,7 @@ def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):
 
 
 def test_every_endpoint_is_related(juju, keys, bucket, tmp_path):
-    agent = tmp_path / "agent.charm"
-    with zipfile.ZipFile(agent, "w") as archive:
-        for name, text in AGENT.items():
-            entry = zipfile.ZipInfo(name)
-            entry.external_attr = 0o100755 << 16
-            archive.writestr(entry, text)
-    juju.deploy(agent, "agent")
+    juju.deploy(pack_agent(tmp_path), "agent")
     machine = None
     for name, charm in NEIGHBOURS.items():
         resources = {"raftkv": str(BUNDLE)} if charm == CONSUMER else None
@@ -174,11 +166,11 @@ def test_the_monitoring_agent_finds_the_metrics(juju, keys):
         "relation-info"
     ]
     entry = relation["related-units"][unit]
-    job = json.loads(entry["data"]["config"])["metrics_scrape_jobs"][0]
-    page = juju.exec(
-        f"curl -sS http://{job['static_configs'][0]['targets'][0]}/metrics", unit=unit
-    )
-    assert "\netcd_server_has_leader 1\n" in page.stdout
+    jobs = json.loads(entry["data"]["config"])["metrics_scrape_jobs"]
+    targets = [job["static_configs"][0]["targets"][0] for job in jobs]
+    pages = [juju.exec(f"curl -sS http://{target}/metrics", unit=unit) for target in targets]
+    assert "\netcd_server_has_leader 1\n" in pages[0].stdout
+    assert "\netcd_charm_certificate_expiry_timestamp_seconds " in pages[1].stdout
 
 
 def test_a_removed_relation_revokes_its_access(juju, keys):

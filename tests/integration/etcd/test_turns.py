@@ -4,8 +4,8 @@ import jubilant
 import pytest
 
 from tests.integration.etcd.conftest import ETCD, TENANT
+from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import wait_healthy
-from tests.integration.etcd.test_engine_etcd import find_program
 from tests.kit.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

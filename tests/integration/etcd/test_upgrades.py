@@ -20,8 +20,8 @@ import pytest
 
 from etcdwire.release import VERSION
 from tests.integration.etcd.conftest import ETCD, open_model
+from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import Keys, list_endpoints
-from tests.integration.etcd.test_engine_etcd import find_program
 from tests.kit.releases import LAST_RELEASE, pack_release
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter

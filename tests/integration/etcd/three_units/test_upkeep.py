@@ -5,13 +5,13 @@ The tests are one story; at the end of each, nothing that was acknowledged may b
 
 import json
 import re
-import zipfile
 
 import jubilant
 import pytest
 
 from etcd_charm.workload.engines.config_files import bracket
 from tests.integration.etcd.conftest import ETCD, open_model
+from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
     Keys,
     is_healthy,
@@ -21,25 +21,12 @@ from tests.integration.etcd.stories import (
     message_of,
     wait_healthy,
 )
-from tests.integration.etcd.test_engine_etcd import find_program
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.integration
 
 WRITES = 20
-AGENT = {
-    "dispatch": "#!/bin/sh\n",
-    "manifest.yaml": "bases: [{name: ubuntu, channel: '24.04', architectures: [amd64, arm64]}]\n",
-    "metadata.yaml": """\
-name: agent
-summary: Reads metrics
-description: Reads metrics.
-subordinate: true
-requires:
-  cos-agent: {interface: cos_agent, scope: container}
-""",
-}
 
 
 @pytest.fixture(scope="module", params=["raftkv", pytest.param("etcd", marks=pytest.mark.long)])
@@ -274,38 +261,6 @@ def test_upkeep(juju, keys):
 
 
 @pytest.mark.long
-def test_an_agent_on_the_machine_is_told_where_the_metrics_are(juju, keys, tmp_path):
-    """The agent is a subordinate that does nothing; what it would scrape is scraped here."""
-    charm = tmp_path / "agent.charm"
-    with zipfile.ZipFile(charm, "w") as archive:
-        for name, text in AGENT.items():
-            info = zipfile.ZipInfo(name)
-            info.external_attr = 0o100755 << 16
-            archive.writestr(info, text)
-    juju.deploy(charm, "agent")
-    juju.integrate("etcd:cos-agent", "agent")
-
-    def read_jobs(status: jubilant.Status) -> tuple[str, list[dict]]:
-        """The unit on whose machine the first agent is, and what that one is told."""
-        units = status.apps["etcd"].units
-        unit = next((u for u, row in units.items() if "agent/0" in row.subordinates), "")
-        if not unit:
-            return "", []
-        shown = json.loads(juju.cli("show-unit", "agent/0", "--format", "json"))
-        (relation,) = shown["agent/0"]["relation-info"]
-        data = relation["related-units"].get(unit, {}).get("data", {})
-        return unit, json.loads(data.get("config", "{}")).get("metrics_scrape_jobs", [])
-
-    unit, jobs = read_jobs(juju.wait(lambda status: read_jobs(status)[1]))
-    targets = [job["static_configs"][0]["targets"][0] for job in jobs]
-    pages = [juju.exec(f"curl -sS http://{target}/metrics", unit=unit) for target in targets]
-    assert "\netcd_server_has_leader 1\n" in pages[0].stdout
-    assert "\netcd_charm_certificate_expiry_timestamp_seconds " in pages[1].stdout
-    juju.remove_application("agent")
-    juju.wait(lambda status: "agent" not in status.apps)
-
-
-@pytest.mark.long
 def test_a_member_whose_disk_was_emptied_joins_anew(juju, service, keys, writer):
     unit = next(n for n in juju.status().apps["etcd"].units if n != leader_of(juju.status()))
     before = {row["id"] for row in json.loads(juju.run(unit, "members").results["members"])}
@@ -343,31 +298,15 @@ def test_snapshots_by_the_calendar_are_tried_and_said(juju, keys):
     wait_healthy(juju, 3)
 
 
-@pytest.mark.long
-def test_a_lost_quorum_is_rebuilt_from_the_survivor(juju, keys):
-    cluster = juju.run("etcd/0", "members").results["cluster-id"]
-    last = keys.put("last", "kept")
-    survivor, *others = sorted(juju.status().apps["etcd"].units)
-    with pytest.raises(jubilant.TaskError, match="has its quorum"):
-        juju.run(leader_of(juju.status()), "rebuild-cluster", {"confirm": cluster})
-    for unit in others:
-        juju.cli("fault", "crash", unit)
-    juju.wait(lambda status: status.apps["etcd"].units[survivor].leader)
-    juju.run(survivor, "rebuild-cluster", {"confirm": cluster})
-    waits = f"rebuilding: waiting for {', '.join(others)}"
-    juju.wait(lambda status: status.apps["etcd"].units[survivor].workload_status.message == waits)
-    juju.remove_unit(*others, force=True)
-    wait_healthy(juju, 1)
-    assert juju.run(survivor, "members").results["cluster-id"] == cluster
-    keys.endpoints = list_endpoints(juju.status())
-    assert keys.get("last") == "kept"
-    assert keys.put("after", "x") > last, "revisions never go back"
-
-
-@pytest.mark.long
-def test_a_rebuilt_cluster_grows_again(juju, keys):
-    juju.add_unit("etcd", num_units=2)
+def test_a_member_whose_state_differed_is_rebuilt_from_the_others(juju, engine, keys, writer):
+    """The engine's part is tested without Juju: it leaves this file, and exits."""
+    if engine != "raftkv":
+        pytest.skip("only raftkvd compares checksums")
+    unit = "etcd/2"
+    data = juju.exec("readlink -f /var/lib/etcd-charm/data", unit=unit).stdout.strip()
+    juju.exec(f"touch {data}/member/diverged; systemctl restart --no-block raftkvd", unit=unit)
+    look = f"ls {data}/../aside-*/member/diverged 2>/dev/null || :"
+    wait_for(lambda: juju.exec(look, unit=unit).stdout, 120, "its data is set aside")
     wait_healthy(juju, 3)
-    for endpoint in list_endpoints(juju.status()):
-        keys.endpoints = [endpoint]
-        assert keys.get("last") == "kept"
+    for endpoint in keys.endpoints:
+        assert writer.lost([endpoint], keys.tls) == []

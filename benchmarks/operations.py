@@ -1,8 +1,7 @@
-"""How long writes pause, and what is lost, for each operation and engine: a table, not a limit.
+"""``./run bench operations``: how long writes pause during each operation of the charm.
 
-`RAFTKV_LONG=1 pytest -s tests/integration/etcd/test_measurements.py` prints rows for
-benchmarks/results/operations.md. Only what must never happen fails here: a lost write, a hook error.
-`MEASURE_RESTORE_MIB=1024` measures the restore with that much.
+pytest runs this file and prints the rows of ``benchmarks/results/operations.md``. It fails only for a lost write
+or a hook error. ``MEASURE_RESTORE_MIB=1024`` sets the size of the restore.
 """
 
 import json
@@ -19,6 +18,7 @@ import pytest
 from kvclient import Client, KvClientError
 from localjuju.paths import data_directory
 from tests.integration.etcd.conftest import BUNDLE, ETCD, open_model
+from tests.integration.etcd.programs import alter_program, find_program
 from tests.integration.etcd.stories import (
     Keys,
     is_healthy,
@@ -26,11 +26,8 @@ from tests.integration.etcd.stories import (
     list_endpoints,
     wait_healthy,
 )
-from tests.integration.etcd.test_engine_etcd import alter_program, find_program
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
-
-pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 RESTORE_MIB = int(os.environ.get("MEASURE_RESTORE_MIB", "100"))
 VALUE = b"x" * 100_000
