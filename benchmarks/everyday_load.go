@@ -2,13 +2,16 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
 	"log"
 	"math"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,6 +57,9 @@ var workloads = map[string]workload{
 	"lease":            {8, grantAndRevoke, nil},
 	"lock":             {4, lock, nil},
 	"stm":              {8, transfer, nil},
+	"json-get":         {8, getAsJSON, nil},
+	"json-page":        {1, readPageAsJSON, nil},
+	"json-put":         {8, putAsJSON, nil},
 }
 
 func must[T any](result T, err error) T {
@@ -178,6 +184,31 @@ func transfer(c *v3.Client, n int) {
 		s.Put(to, fmt.Sprint(len(s.Get(from))))
 		return nil
 	}))
+}
+
+var web = http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8, DisableCompression: true}}
+
+type fields map[string]any
+
+// post calls the JSON gateway, and expects an answer of at least so many bytes.
+func post(method string, request fields, least int) {
+	body := bytes.NewReader(must(json.Marshal(request)))
+	answer := must(web.Post(*endpoint+"/v3/kv/"+method, "application/json", body))
+	defer answer.Body.Close()
+	if n := must(io.Copy(io.Discard, answer.Body)); answer.StatusCode != 200 || int(n) < least {
+		log.Fatalf("%s: %s, %d bytes", method, answer.Status, n)
+	}
+}
+
+func getAsJSON(_ *v3.Client, n int) { post("range", fields{"key": []byte(name(n % *keys))}, *size) }
+
+func readPageAsJSON(_ *v3.Client, n int) {
+	first := name(n * 7919 % (*keys - 500))
+	post("range", fields{"key": []byte(first), "range_end": []byte(end), "limit": 500}, 500**size)
+}
+
+func putAsJSON(_ *v3.Client, n int) {
+	post("put", fields{"key": fmt.Append(nil, "other/", n%10000), "value": []byte(value)}, 0)
 }
 
 func connect() *v3.Client {
