@@ -134,7 +134,7 @@ class OneMember:
         self.enable_gateway = True
         self.strict_reconfig = True
         self.new_voters_wait = True
-        self.pending_proposals_count = 0
+        self.pending_count = 0
         self.range_cache = RangeCache()
         self.is_learner = False
         self.was_out_of_touch = False
@@ -165,6 +165,10 @@ class OneMember:
         """Called once before the next command is applied: what a race would do in between."""
         numbers = count(1)
         self.logins = SimpleLogins(self, lambda: self.now_ms, lambda: f"text{next(numbers)}")  # type: ignore[arg-type]
+
+    @property
+    def replica(self) -> Any:
+        return self
 
     @property
     def commit_index(self) -> Index:
@@ -215,7 +219,7 @@ class OneMember:
     def mode(self) -> Mode:
         if self.machine.kv.refusal is not None and self.machine.standby.phase == Phase.PRIMARY:
             return Mode.AWAITING_COPY
-        return Mode.FULL if self.is_full else Mode.NORMAL
+        return Mode.OVER_QUOTA if self.is_full else Mode.NORMAL
 
     def explain_mode(self) -> ApiError:
         return find_write_refusal(self.standby) or NO_SPACE

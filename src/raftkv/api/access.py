@@ -112,7 +112,7 @@ def identify(host: Host, caller: Caller) -> Identity:
 def is_token_ahead(host: Host, caller: Caller) -> bool:
     """Whether a token names a login that this member has not applied yet."""
     _, dot, index = caller.token.rpartition(".")
-    return bool(dot) and index.isdecimal() and host.applied_index < int(index[:19])
+    return bool(dot) and index.isdecimal() and host.replica.applied_index < int(index[:19])
 
 
 def when_caught_up(host: Host, proceed: Callable[[], None]) -> None:

@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError, Code
 from etcdwire.protobuf import DecodeError
-from raftkv.api.admission import NORMAL, REFUSED, Write
+from raftkv.api.admission import NORMAL, Verdict, Write, judge
 from raftkv.api.host import Host
 from raftkv.api.waiters import OnReady, ResultWaiter, as_error, error_of
 from raftkv.auth.rights import Rights
@@ -229,7 +229,7 @@ def check_write(host: Host, write: Write) -> None:
         ApiError: it is refused.
     """
     mode = host.mode
-    if mode is not NORMAL and write in REFUSED[mode]:
+    if mode is not NORMAL and judge(mode, write) is Verdict.REFUSE:
         raise host.explain_mode()
 
 

@@ -22,9 +22,9 @@ from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.leases import LeaseAsks
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby import StandbyState
-from raftkv.replica.views import FollowerProgress
+from raftkv.replica.views import FollowerProgress, ReplicaViews
 from raftkv.store.range_cache import RangeCache
-from raftkv.values import ClusterId, Index, MemberId, Membership, MembershipChange, Term
+from raftkv.values import ClusterId, MemberId, Membership, MembershipChange, Term
 
 T = TypeVar("T")
 
@@ -209,24 +209,12 @@ class Host(Protocol):
         """Why a member cannot be reached; empty when it can."""
 
     @property
-    def commit_index(self) -> Index:
-        """The committed index."""
-
-    @property
-    def log_start(self) -> Index:
-        """The last index that is no longer in the log."""
-
-    @property
-    def applied_index(self) -> Index:
-        """The applied index."""
+    def replica(self) -> ReplicaViews:
+        """The state of Raft and its log."""
 
     @property
     def was_out_of_touch(self) -> bool:
         """Whether this member hung or had no leader lately: what clients did may be old news."""
-
-    @property
-    def is_learner(self) -> bool:
-        """Whether this member has no vote."""
 
     @property
     def is_disk_full(self) -> bool:
@@ -237,7 +225,7 @@ class Host(Protocol):
 
     @property
     def mode(self) -> Mode:
-        """What limits this member's writes (``admission``)."""
+        """The modes in which this member refuses clients' writes (``admission``)."""
 
     def explain_mode(self) -> ApiError:
         """The error for a write that the mode refuses."""
@@ -245,10 +233,6 @@ class Host(Protocol):
     @property
     def standby(self) -> StandbyState:
         """The cluster's part as clients see it: one that is about to follow another is a standby already."""
-
-    @property
-    def pending_proposals_count(self) -> int:
-        """Batches of this member's own clients without a result yet."""
 
     @property
     def now_ms(self) -> int:
@@ -328,7 +312,7 @@ class Host(Protocol):
             UnavailableError: too much of it is waiting already.
         """
 
-    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
+    def call_later(self, delay_s: float, callback: Callable[[], None], /) -> object:
         """Run something later on the loop."""
 
 

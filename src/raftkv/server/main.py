@@ -26,9 +26,9 @@ from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
-from raftkv.server.driver import Driver
 from raftkv.server.force import check_forced_first_start, force
 from raftkv.server.join import ask_members
+from raftkv.server.member import LocalMember
 from raftkv.server.peers.links import PeerConnection, PeerConnections
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.garbage import start_collecting
@@ -126,7 +126,7 @@ class _Daemon:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._driver: Driver | None = None
+        self._member: LocalMember | None = None
         self._groups: list[Connections] = []
         self._listeners: list[Listener] = []
         self._peers: PeerConnections | None = None
@@ -197,18 +197,18 @@ class _Daemon:
     ) -> Recorder:
         self._loop = loop
         self._stopped = asyncio.Event()
-        driver = Driver(self._config, opened, loop, contexts.dial, known, self._stop_now)
-        self._driver = driver
-        driver.on_first_leader = self._started
+        member = LocalMember(self._config, opened, loop, contexts.dial, known, self._stop_now)
+        self._member = member
+        member.on_first_leader = self._started
         if self._audit_log is not None:
-            driver.audit = self._audit_log
+            member.audit = self._audit_log
             self._audit_log.begin(loop.call_soon)
-            driver.audit_search = self._audit_log.files
+            member.audit_search = self._audit_log.files
             loop.add_signal_handler(signal.SIGHUP, self._audit_log.reopen)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop_gracefully)
-        planes = self._client_planes(driver)
-        factories = self._factories(loop, driver, contexts, planes)
+        planes = self._client_planes(member)
+        factories = self._factories(loop, member, contexts, planes)
         self._listeners = [
             Listener(
                 one,
@@ -218,38 +218,38 @@ class _Daemon:
             for one in bound
         ]
         if self._config.workers_count:
-            self._start_workers(loop, driver, planes)
+            self._start_workers(loop, member, planes)
         assert self._peers is not None
         self._peers.use(contexts.peer_guard, contexts.members)
         self._contexts = contexts
-        if opened.member_id not in driver.membership.members:
+        if opened.member_id not in member.membership.members:
             # It joins: until it has caught up it would call an empty store the cluster's.
             await self._listen("peer", "metrics")
-            driver.readiness.announce = self._admit_clients
+            member.readiness.announce = self._admit_clients
         else:
             await self._listen("peer", "metrics", "client")
         self._reloader.watch(loop, self._use)
         _LOG.info(
-            "starting member %x %r in cluster %x", opened.member_id, driver.name, opened.cluster_id
+            "starting member %x %r in cluster %x", opened.member_id, member.name, opened.cluster_id
         )
         if self._config.advertise_client:
             _LOG.info("dashboard: %s/dashboard", self._config.advertise_client[0])
         notify_systemd("STATUS=waiting for a leader")
-        driver.start()
-        recorder = Recorder(driver, data_dir.paths(self._config)[0] / SAMPLES_FILE)
+        member.start()
+        recorder = Recorder(member, data_dir.paths(self._config)[0] / SAMPLES_FILE)
         recorder.start()
-        driver.samples = recorder
+        member.samples = recorder
         start_collecting()
         await self._stopped.wait()
-        driver.end_proposals()
+        member.driver.stop()
         if self._workers is not None:
             self._workers.stop()
         return recorder
 
     def _close_files(self, recorder: Recorder) -> None:
         """Only after the loop's last iteration, whose timers and requests may read the store."""
-        assert self._driver is not None
-        self._driver.stop_writing()
+        assert self._member is not None
+        self._member.stop_writing()
         recorder.stop()
         if self._audit_log is not None:
             self._audit_log.stop()
@@ -276,19 +276,19 @@ class _Daemon:
             self._stop_now(str(error), 1)
         say_ready()
 
-    def _client_planes(self, driver: Driver) -> Planes:
+    def _client_planes(self, member: LocalMember) -> Planes:
         """What serves clients' plain HTTP."""
         origins = Origins(self._config.cors, self._config.host_whitelist)
-        serve = partial(plain.handle, driver)
+        serve = partial(plain.handle, member)
         return Planes(origins.protect(serve, is_tls=False), origins.protect(serve, is_tls=True))
 
     def _start_workers(
-        self, loop: asyncio.AbstractEventLoop, driver: Driver, planes: Planes
+        self, loop: asyncio.AbstractEventLoop, member: LocalMember, planes: Planes
     ) -> None:
         """Have other processes carry the client connections."""
         bound = [one.bound for one in self._client_listeners()]
-        settings = make_settings(self._config, driver, bound)
-        self._workers = workers = Workers(loop, driver, driver.outbox, planes, settings)
+        settings = make_settings(self._config, member, bound)
+        self._workers = workers = Workers(loop, member, member.outbox, planes, settings)
         for index, listener in enumerate(self._client_listeners()):
             listener.pass_on = partial(workers.hand_over, index)
         workers.start(self._config.workers_count)
@@ -299,23 +299,23 @@ class _Daemon:
     def _factories(
         self,
         loop: asyncio.AbstractEventLoop,
-        driver: Driver,
+        member: LocalMember,
         contexts: Contexts,
         planes: Planes,
     ) -> dict[str, Callable[[], asyncio.Protocol]]:
         """What each plane makes of a new connection."""
         guard = contexts.client_guard
         client, client_tls = (
-            self._group(loop, driver, plane, guard, grpc=True)
+            self._group(loop, member, plane, guard, grpc=True)
             for plane in (planes.plain, planes.secure)
         )
         for group in (client, client_tls):
             group.takes_common_names = self._config.client_tls.client_cert_auth
-        metrics = self._group(loop, driver, partial(_metrics_plane, driver), guard, grpc=False)
+        metrics = self._group(loop, member, partial(_metrics_plane, member), guard, grpc=False)
         peer_plain = self._group(
-            loop, driver, partial(plain.handle_peer_plane, driver), _NO_GUARD, grpc=False
+            loop, member, partial(plain.handle_peer_plane, member), _NO_GUARD, grpc=False
         )
-        peers = PeerConnections(driver.peers, lambda: Connection(peer_plain))
+        peers = PeerConnections(member.peers, lambda: Connection(peer_plain))
         self._peers = peers
         return {
             "client": lambda: Connection(client),
@@ -327,9 +327,9 @@ class _Daemon:
     def _use(self, contexts: Contexts) -> None:
         """Use certificate files that changed; clients that are still accepted stay connected."""
         assert self._peers is not None
-        assert self._driver is not None
+        assert self._member is not None
         self._contexts = contexts
-        self._driver.peers.use_context(contexts.dial)
+        self._member.peers.use_context(contexts.dial)
         self._peers.use(contexts.peer_guard, contexts.members)
         for listener in self._listeners:
             listener.use(contexts.peer if listener.plane == "peer" else contexts.client)
@@ -342,7 +342,7 @@ class _Daemon:
     def _group(
         self,
         loop: asyncio.AbstractEventLoop,
-        driver: Driver,
+        member: LocalMember,
         plane: Plane,
         guard: Guard,
         *,
@@ -350,24 +350,24 @@ class _Daemon:
     ) -> Connections:
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: FBT001 - see group
             if is_http2:
-                return Http2Codec(connection, Http2Calls(connection, driver, plane, grpc=grpc))
-            return Http1Codec(connection, driver.limits, plane)
+                return Http2Codec(connection, Http2Calls(connection, member, plane, grpc=grpc))
+            return Http1Codec(connection, member.limits, plane)
 
-        group = Connections(loop, make, guard, self._config.client_policy, driver.outbox)
-        group.traffic = driver.figures
+        group = Connections(loop, make, guard, self._config.client_policy, member.outbox)
+        group.traffic = member.figures
         self._groups.append(group)
         return group
 
     def _started(self) -> None:
-        assert self._driver is not None
+        assert self._member is not None
         notify_systemd("READY=1")
-        notify_systemd(describe_serving(self._driver.machine.standby))
+        notify_systemd(describe_serving(self._member.machine.standby))
 
     # --- stopping ---------------------------------------------------------------------------
 
     def _stop_gracefully(self) -> None:
         """SIGTERM: no new connections, leadership handed over, requests under way answered."""
-        if self._is_stopping or self._driver is None:
+        if self._is_stopping or self._member is None:
             return
         self._is_stopping = True
         _LOG.info("stopping")
@@ -375,8 +375,8 @@ class _Daemon:
         self._reloader.stop()
         for listener in self._listeners:
             listener.close()
-        if self._driver.leader_id == self._driver.member_id:
-            self._driver.step_down(self._drain)
+        if self._member.leader_id == self._member.member_id:
+            self._member.step_down(self._drain)
         else:
             self._drain()
 
@@ -418,6 +418,6 @@ def _is_client_tls(bound: Bound) -> bool:
     return bound.plane == "client" and bound.url.is_tls
 
 
-def _metrics_plane(host: Driver, request: HttpRequest, reply: HttpReply) -> None:
+def _metrics_plane(host: LocalMember, request: HttpRequest, reply: HttpReply) -> None:
     if not plain.handle_metrics_plane(host, request, reply):
         not_found(reply)

@@ -57,7 +57,7 @@ FIGURES: Final = (
         "etcd_server_is_learner",
         "gauge",
         "Whether this member has no vote: 1 or 0.",
-        lambda h: int(h.is_learner),
+        lambda h: int(h.replica.is_learner),
     ),
     Figure(
         "etcd_server_leader_changes_seen_total",
@@ -75,19 +75,19 @@ FIGURES: Final = (
         "etcd_server_proposals_committed_total",
         "gauge",
         "Log index up to which batches of proposals are committed.",
-        lambda h: h.commit_index,
+        lambda h: h.replica.commit_index,
     ),
     Figure(
         "etcd_server_proposals_applied_total",
         "gauge",
         "Log index up to which batches of proposals are applied.",
-        lambda h: h.applied_index,
+        lambda h: h.replica.applied_index,
     ),
     Figure(
         "etcd_server_proposals_pending",
         "gauge",
         "Batches of proposals of this member without a result yet.",
-        lambda h: h.pending_proposals_count,
+        lambda h: h.replica.pending_count,
     ),
     Figure(
         "etcd_server_proposals_failed_total",
@@ -231,7 +231,7 @@ FIGURES: Final = (
         "raftkv_log_start_index",
         "gauge",
         "The last entry that the log no longer holds: who lacks it is sent a snapshot.",
-        lambda h: h.log_start,
+        lambda h: h.replica.log_start,
     ),
     Figure(
         "raftkv_loop_longest_turn_seconds",

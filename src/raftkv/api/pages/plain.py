@@ -164,7 +164,7 @@ class _ProbeAnswer:
             failures["linearizable_read"] = self._host.machine.kv.refusal.message
         if self._host.machine.alarms.is_corrupt:
             failures["data_corruption"] = "alarm activated: CORRUPT"
-        if self._host.is_learner:
+        if self._host.replica.is_learner:
             failures["non_learner"] = "not supported for learner"
         lines = [
             f"[-]{name} failed: {failures[name]}" if name in failures else f"[+]{name} ok"

@@ -12,7 +12,7 @@ from typing import Final
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.forms import FormError, parse_form
 from etcdwire.texts.json_v2 import NodeTexts, encode_error
-from raftkv.api.admission import NORMAL, REFUSED, Write
+from raftkv.api.admission import NORMAL, Verdict, Write, judge
 from raftkv.api.calls import UNREAD_BYTES_MAX
 from raftkv.api.host import Host
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
@@ -91,7 +91,7 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply, *, read_in: int =
     if request.method in ("GET", "HEAD"):
         _get(host, request, reply, parameters)
         return
-    if request.method != "DELETE" and Write.GROWS in REFUSED[host.mode]:
+    if request.method != "DELETE" and judge(host.mode, Write.GROWS) is Verdict.REFUSE:
         full = V2Error(e.RAFT_INTERNAL, host.explain_mode().message)
         _respond_error(host, reply, full, host.machine.tree.index)
         return
@@ -456,7 +456,7 @@ def _headers(host: Host, index: int) -> tuple[tuple[bytes, bytes], ...]:
         JSON,
         (b"X-Etcd-Cluster-Id", b"%x" % host.cluster_id),
         (b"X-Etcd-Index", b"%d" % index),
-        (b"X-Raft-Index", b"%d" % host.applied_index),
+        (b"X-Raft-Index", b"%d" % host.replica.applied_index),
         (b"X-Raft-Term", b"%d" % host.term),
     )
 

@@ -1,48 +1,66 @@
-"""A member's store as the driver knows it: the files, what is written to them, and who reads them."""
+"""A member's disks: the log, the store's files, their threads, and the space that they need."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from pathlib import Path
+from typing import Protocol
 
+from raftkv.api.admission import NORMAL, Mode, Verdict, Write, judge
 from raftkv.api.measures.figures import Figures
 from raftkv.log.segment import sync_directory
 from raftkv.raft.messages import Append
+from raftkv.replica.inputs import Input, Synced
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.step import Replica
 from raftkv.server.disks.backend_hashes import BackendHashes
-from raftkv.server.disks.data_dir import Opened, load_machine
+from raftkv.server.disks.data_dir import Opened, load_machine, paths
 from raftkv.server.disks.flushing import Flushing
 from raftkv.server.disks.snapshots.exports import Exports
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import Writers
+from raftkv.server.disks.space import Space
 from raftkv.server.disks.store_files import StoreFiles
-from raftkv.server.disks.swamp import Swamp
-from raftkv.server.disks.threads import ROW_OVERHEAD_BYTES
+from raftkv.server.disks.threads import ROW_OVERHEAD_BYTES, LogThread
+from raftkv.server.disks.write_stall import WriteStall
+from raftkv.server.settings.config import Config
 from raftkv.values import Index, Term
+
+
+class StoreOwner(Protocol):
+    """What the disks need of their member."""
+
+    config: Config
+    loop: asyncio.AbstractEventLoop
+    figures: Figures
+    stop: Callable[[str, int], None]
+
+    def feed(self, happened: Input) -> None:
+        """Take one input in the next turn."""
+
+    def fail(self, error: Exception) -> None:
+        """End the process: a step is half done."""
 
 
 class MemberStore:
     """Puts the parts together; each is to be used directly."""
 
     def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        opened: Opened,
-        replica: Replica,
-        figures: Figures,
-        notify_fd: int,
-        synced: Callable[[Index], None],
-        failed: Callable[[Exception], None],
+        self, owner: StoreOwner, opened: Opened, replica: Replica, persisted: Callable[[int], None]
     ) -> None:
-        """``synced`` is called with the index up to which applied entries are durable; ``failed``
-        ends the process.
-        """
+        """``persisted`` gets the number of synced log writes whenever a disk thread reports."""
+        loop, figures = owner.loop, owner.figures
+        self._owner, self._persisted = owner, persisted
+        self._notify_fd = notify_fd = os.eventfd(0, os.EFD_NONBLOCK)
+        self.log = LogThread(opened.wal, notify_fd, figures.log_sync, figures.log_syncs)
         self.files = StoreFiles(opened.environment, opened.view, notify_fd, figures.backend_commit)
+        self.space = Space(paths(owner.config))
         self.flushing = Flushing(
-            loop, self.files, replica, opened.machine, figures, opened.boot.applied, synced, failed
-        )
+            loop, self.files, replica, opened.machine, figures, opened.boot.applied,
+            lambda index: owner.feed(Synced(index)), owner.fail,
+        )  # fmt: skip
         committed = self.flushing.when_committed
         self.hashes = BackendHashes(self.files, committed, loop.call_later)
         self.writers = Writers()
@@ -51,39 +69,79 @@ class MemberStore:
         self._replica = replica
         self._entries_bytes = 0
         """Of entries that stay in memory because a full disk takes no commit, at the last look."""
-        self._swamp = Swamp()
+        self._stall = WriteStall()
 
-    def watch_space(self) -> None:
-        """Count what a full disk keeps in memory beside rows: an entry need not have made any."""
+    def watch_space(self) -> bool:
+        """Give up the reserve if a disk is full, and retry what waits; whether it has just filled."""
+        threads = [one for one in (self.log, self.files.thread) if one.is_out_of_space]
+        try:
+            has_changed = self.space.watch(is_out_of_space=bool(threads))
+        except OSError as error:
+            self.disk_failed(error)
+            return False
+        if threads:
+            self.log.drop_kept()
+        for thread in threads:
+            thread.wake()
         self._entries_bytes = 0
-        if self.files.thread.is_out_of_space:
+        if self.files.thread.is_out_of_space:  # entries stay in memory, even those without rows
             count, size_bytes = self._replica.measure_applied(self.flushing.durable_index)
             self._entries_bytes = size_bytes + count * ROW_OVERHEAD_BYTES
-        if not self.is_swamped:
-            self._swamp = Swamp()
+        if Mode.STALLED not in self.stall:
+            self._stall = WriteStall()
+        return has_changed and self.space.is_full
 
     @property
-    def is_swamped(self) -> bool:
-        """Whether so much waits for space that no writes should be added; see ``swamp``."""
-        return self.files.thread.is_swamped(self._entries_bytes)
+    def stall(self) -> Mode:
+        """The modes that follow from too much waiting in memory for the disks."""
+        mode = self.files.thread.find_stall(self._entries_bytes)
+        return mode | Mode.LOG_STALLED if self.log.is_stalled else mode
 
     def takes(self, append: Append) -> bool:
         """Whether this follower takes a leader's entries; otherwise it falls behind."""
-        if not self.is_swamped:
+        stall = self.stall
+        if stall is NORMAL:
             return True
-        return self._swamp.takes(append, self._replica.last_index, self._replica.last_term)
+        verdict = judge(stall, Write.REPLICATED)
+        if verdict is Verdict.HOLD:
+            return self._stall.takes(append, self._replica.last_index, self._replica.last_term)
+        return verdict is Verdict.ACCEPT
 
     def begins_hand_over(self, now_s: float) -> bool:
         """Whether this leader should try now to let another one lead: it applies what others pass on."""
-        return self.is_swamped and self._swamp.begins_hand_over(self._entries_bytes, now_s)
+        is_stalled = Mode.STALLED in self.stall
+        return is_stalled and self._stall.begins_hand_over(self._entries_bytes, now_s)
+
+    def disk_failed(self, error: Exception) -> None:
+        """End the process: only a restart can tell what reached the disk."""
+        self._owner.stop(f"disk failure, files are kept as they are: {error}", 1)
+
+    def _on_disk(self) -> None:
+        os.eventfd_read(self._notify_fd)
+        for thread in (self.log, self.files.thread):
+            if thread.failure is not None:
+                self.disk_failed(thread.failure)
+                return
+        finished = self.files.thread.finished
+        try:
+            while finished:
+                finished.popleft()()
+        except Exception as error:  # noqa: BLE001 - what followed from this write is not done
+            self._owner.fail(error)
+        self._persisted(self.log.persisted)
 
     def start(self) -> None:
-        """Start thread and timer."""
+        """Start threads and timer."""
+        self.log.start()
+        self._owner.loop.add_reader(self._notify_fd, self._on_disk)
         self.files.thread.start()
         self.flushing.start()
 
     def stop(self) -> None:
         """End who reads, write everything that is in memory, and close."""
+        self._owner.loop.remove_reader(self._notify_fd)
+        self.log.drop_kept()
+        self.log.stop()
         self.writers.stop()
         self.exports.close()
         self.flushing.stop()

@@ -20,6 +20,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError, Code, UnavailableError
+from raftkv.api.admission import NORMAL, Mode
 from raftkv.api.measures.figures import Histogram
 from raftkv.backend import schema
 from raftkv.backend.environment import Environment, RowWrite
@@ -127,7 +128,7 @@ class LogThread(_Worker):
         self._latest_s = latest_s
         self.is_out_of_space = False
         """Writes wait for space; ``wake`` lets them try again."""
-        self.is_overloaded = False
+        self.is_stalled = False
         """More than ``BACKLOG_BYTES`` wait for space: a follower should take no further entries."""
         self._is_kept_unwanted = False
         self._busy = threading.Lock()
@@ -212,9 +213,9 @@ class LogThread(_Worker):
                 except NoSpaceError:
                     queue.extendleft(reversed([*writes, *((trim,) if trim else ())]))
                     self.is_out_of_space = True
-                    self.is_overloaded = self._count_waiting_bytes() > BACKLOG_BYTES
+                    self.is_stalled = self._count_waiting_bytes() > BACKLOG_BYTES
                     return
-            self.is_out_of_space = self.is_overloaded = False
+            self.is_out_of_space = self.is_stalled = False
 
     def _count_waiting_bytes(self) -> int:
         waiting = tuple(self._queue)  # the loop adds to it meanwhile
@@ -348,15 +349,12 @@ class FlushThread(_Worker):
         """By how much the rows that wait exceed ``BACKLOG_BYTES``, as a share of it."""
         return (self._submitted_bytes - self._begun_bytes) / BACKLOG_BYTES - 1
 
-    @property
-    def is_overloaded(self) -> bool:
-        """Whether so many rows wait that no writes should be proposed now. A full disk refuses them."""
-        return self._excess > 1 and not self.is_out_of_space
-
-    def is_swamped(self, entries_bytes: int) -> bool:
-        """Whether more than ``BACKLOG_BYTES`` wait for space: of rows, or of their entries."""
+    def find_stall(self, entries_bytes: int) -> Mode:
+        """Whether too much waits for this thread; for space, the entries of the rows count too."""
+        if not self.is_out_of_space:
+            return Mode.BACKLOG if self._excess > 1 else NORMAL
         rows_bytes = self._submitted_bytes - self._committed_bytes
-        return self.is_out_of_space and max(rows_bytes, entries_bytes) > BACKLOG_BYTES
+        return Mode.STALLED if max(rows_bytes, entries_bytes) > BACKLOG_BYTES else NORMAL
 
     def let_catch_up(self) -> None:
         """Leave the interpreter to this thread for a moment, if too many rows of a large store wait.

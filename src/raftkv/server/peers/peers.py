@@ -45,17 +45,13 @@ _LOG: Final = logging.getLogger("raftkv.peers")
 
 
 class PeersOwner(Protocol):
-    """What the peers need of the driver."""
+    """What the peers need of their member."""
 
     config: Config
     loop: asyncio.AbstractEventLoop
     cluster_id: ClusterId
     member_id: MemberId
     figures: Figures
-
-    @property
-    def takes_entries(self) -> bool:
-        """False while too many wait in memory for space in the log."""
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
@@ -66,16 +62,13 @@ class PeersOwner(Protocol):
     def stop(self, reason: str, exit_code: int) -> None:
         """End the process."""
 
-    def drop_kept_log(self) -> None:
-        """Delete log files that are kept for followers."""
-
     def step_down(self, done: Callable[[], None]) -> None:
         """Let another member lead, if there is one."""
 
     def tell_time(self) -> None:
-        """See ``Driver``."""
+        """As leader, tell all members what time it is."""
 
-    def follow_time(self, term: int, now_ms: int) -> None:
+    def follow_time(self, term: int, told_ms: int) -> None:
         """The leader says what time it is."""
 
 
@@ -111,6 +104,7 @@ class Peers:
         self.figures = owner.figures
         self.peer_context = context
         self.feed = owner.feed
+        self.drop_kept_log = store.log.drop_kept
         self._owner = owner
         self._replica = replica
         self._store = store
@@ -187,10 +181,6 @@ class Peers:
     def send(self, messages: Sequence[tuple[MemberId, Message]]) -> None:
         """Send one step's messages."""
         send_all(self._links, messages)
-
-    def drop_kept_log(self) -> None:
-        """See ``SnapshotTraffic``."""
-        self._owner.drop_kept_log()
 
     def step_down(self) -> None:
         """See ``SnapshotTraffic``."""
@@ -290,7 +280,7 @@ class Peers:
             elif type(message) is AppendReply:
                 self._note_append(sender, message.match)
             elif type(message) is Append:
-                if not (self._owner.takes_entries and self._store.takes(message)):
+                if not self._store.takes(message):
                     continue  # as if lost; a rejection would have the leader send it again at once
                 self.figures.appends_received.note(time.monotonic(), message.size_bytes)
             elif type(message) in _QUESTIONS and sender in self._links:

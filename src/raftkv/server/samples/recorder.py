@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from etcdwire.messages import AlarmType
 from etcdwire.own_services.samples import (
@@ -29,7 +29,6 @@ from raftkv.api.admission import Mode
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Histogram
 from raftkv.replica.state.standby import Phase
-from raftkv.replica.views import ReplicaViews
 from raftkv.server.samples.conditions import Conditions
 from raftkv.server.samples.machine import (
     MachineCounters,
@@ -57,18 +56,6 @@ _BEFORE_REASON: Final = re.compile(r".*?: (\[SSL: \w+\] )?(?=\S)")
 _LOG: Final = logging.getLogger("raftkv.samples")
 
 
-class SampledHost(Host, Protocol):
-    """A member whose disk may be full."""
-
-    @property
-    def is_disk_full(self) -> bool:
-        """Whether writes are refused for want of space."""
-
-    @property
-    def replica(self) -> ReplicaViews:
-        """Where its log ends."""
-
-
 class OpenSync:
     """How long entries have waited for a sync at least. One that never ends is in no histogram."""
 
@@ -90,7 +77,7 @@ class OpenSync:
 class Recorder:
     """Implements ``api.host.Samples``."""
 
-    def __init__(self, host: SampledHost, file: Path, interval_s: float = INTERVAL_S) -> None:
+    def __init__(self, host: Host, file: Path, interval_s: float = INTERVAL_S) -> None:
         self._host = host
         self._interval_s = interval_s
         self._recent: deque[MemberSample] = deque(maxlen=RECENT)
@@ -193,11 +180,7 @@ class Recorder:
     def _note_conditions(self) -> None:
         host, alarms = self._host, self._host.machine.alarms
         # A member above its quota refuses writes before it has raised the alarm.
-        is_above = (
-            host.mode is Mode.FULL
-            and not host.is_disk_full
-            and host.standby.phase == Phase.PRIMARY
-        )
+        is_above = host.mode is Mode.OVER_QUOTA and host.standby.phase == Phase.PRIMARY
         kinds = {kind for member_id, kind in alarms.active if not is_stop_mark(member_id)}
         self._refusals.look(
             {
@@ -333,7 +316,7 @@ def count_writes(host: Host) -> int:
 class _Counts:
     """What only grows, at one moment."""
 
-    def __init__(self, host: SampledHost) -> None:
+    def __init__(self, host: Host) -> None:
         figures = host.figures
         self.leader_changes = max(figures.leader_changes - 1, 0)  # the first leader is no change
         self.failed = figures.proposals_failed

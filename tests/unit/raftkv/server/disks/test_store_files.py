@@ -18,6 +18,7 @@ from etcdwire.errors import ApiError
 from etcdwire.hot import encode_tombstone
 from etcdwire.messages import PutRequest
 from etcdwire.protobuf import encode
+from raftkv.api.admission import Mode
 from raftkv.api.measures.figures import Histogram
 from raftkv.backend import environment as backend
 from raftkv.backend import limits as backend_limits
@@ -510,9 +511,9 @@ def test_all_that_waits_for_the_disk_counts(
     environment = Environment(tmp_path / "store")
     thread = threads.FlushThread(environment, -1, Histogram())
     thread.submit(FlushBatch(**{part: [waiting[part]]}))
-    assert not thread.is_overloaded
+    assert thread.find_stall(0) is Mode.NORMAL
     thread.submit(FlushBatch(**{part: [waiting[part]]}))
-    assert thread.is_overloaded
+    assert thread.find_stall(0) is Mode.BACKLOG
     thread.close()
     environment.close()
 

@@ -1,6 +1,6 @@
-"""What a member still does while too much waits in memory for its full store.
+"""A write stall: too much waits in memory for a full store.
 
-It adds no values, but reads continue, also when all members are in this state. Reads need a leader that
+The member adds no values, but reads continue, even if all members stall. Reads need a leader that
 has committed an entry of its term, and their clients have to log in.
 """
 
@@ -16,8 +16,8 @@ HAND_OVER_EVERY_S: Final = 600.0
 """A leader tries again after so many bytes of entries, or so long: perhaps nobody has room."""
 
 
-class Swamp:
-    """One time in that state."""
+class WriteStall:
+    """One stall, from its start to its end."""
 
     def __init__(self) -> None:
         self._refused_term = 0

@@ -14,7 +14,7 @@ from raftkv.raft.roles.leader import Leader
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind, encode_login
-from raftkv.server.disks.swamp import HAND_OVER_BYTES, HAND_OVER_EVERY_S, Swamp
+from raftkv.server.disks.write_stall import HAND_OVER_BYTES, HAND_OVER_EVERY_S, WriteStall
 from raftkv.values import Entry, EntryKind, HardState, Index, MemberId, Term
 
 PUT = bytes((CommandKind.PUT,))
@@ -30,24 +30,24 @@ def append(term: int, commit: int, *commands: bytes) -> Append:
 
 
 def test_logins_are_taken_until_a_write_is_left_out() -> None:
-    swamp = Swamp()
-    assert swamp.takes(append(2, 10, LOGIN), *END)
-    assert not swamp.takes(append(2, 10, LOGIN, PUT), *END)
-    assert not swamp.takes(append(2, 10, LOGIN), *END), "it would be rejected, and sent again"
-    assert swamp.takes(append(3, 11), *END), "the next leader may lack that write"
+    stall = WriteStall()
+    assert stall.takes(append(2, 10, LOGIN), *END)
+    assert not stall.takes(append(2, 10, LOGIN, PUT), *END)
+    assert not stall.takes(append(2, 10, LOGIN), *END), "it would be rejected, and sent again"
+    assert stall.takes(append(3, 11), *END), "the next leader may lack that write"
 
 
 def test_a_new_leader_is_helped_to_its_first_commit_by_who_has_all_that_is_committed() -> None:
-    assert Swamp().takes(append(3, 10, PUT), *END)
-    assert not Swamp().takes(append(3, 11, PUT), *END)
+    assert WriteStall().takes(append(3, 10, PUT), *END)
+    assert not WriteStall().takes(append(3, 11, PUT), *END)
 
 
 def test_members_that_are_all_full_do_not_hand_over_in_a_circle() -> None:
-    swamp = Swamp()
-    assert swamp.begins_hand_over(0, 5)
-    assert not swamp.begins_hand_over(HAND_OVER_BYTES - 1, 6)
-    assert swamp.begins_hand_over(HAND_OVER_BYTES, 7)
-    assert swamp.begins_hand_over(HAND_OVER_BYTES, 7 + HAND_OVER_EVERY_S)
+    stall = WriteStall()
+    assert stall.begins_hand_over(0, 5)
+    assert not stall.begins_hand_over(HAND_OVER_BYTES - 1, 6)
+    assert stall.begins_hand_over(HAND_OVER_BYTES, 7)
+    assert stall.begins_hand_over(HAND_OVER_BYTES, 7 + HAND_OVER_EVERY_S)
 
 
 class Members:
@@ -61,7 +61,7 @@ class Members:
             log = LogView(Index(0), Term(0), ())
             self.cores[one] = RaftCore(one, settings, RandomNumbers(seed + one), log, HardState())
             self.cores[one].set_configuration(ids, ())
-        self.swamps: dict[MemberId, Swamp] = {}
+        self.stalls: dict[MemberId, WriteStall] = {}
 
     def find_leader(self) -> Leader | None:
         newest = max(self.cores.values(), key=lambda core: core.state.term).state.term
@@ -84,10 +84,10 @@ class Members:
                         self.cores[to].receive(sender, message)
 
     def _takes(self, member: MemberId, message: object) -> bool:
-        swamp, log = self.swamps.get(member), self.cores[member].state.log
-        if swamp is None or not isinstance(message, Append):
+        stall, log = self.stalls.get(member), self.cores[member].state.log
+        if stall is None or not isinstance(message, Append):
             return True
-        return swamp.takes(message, log.last, log.last_term)
+        return stall.takes(message, log.last, log.last_term)
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -96,7 +96,7 @@ def test_a_leader_can_answer_reads_whoever_is_full(seed: int) -> None:
     members = Members(chance.choice((3, 5)), seed)
     members.run(60)
     for _ in range(8):
-        members.swamps.setdefault(chance.choice([*members.cores]), Swamp())
+        members.stalls.setdefault(chance.choice([*members.cores]), WriteStall())
         leader = members.find_leader()
         assert leader is not None
         assert leader.has_committed_in_term
