@@ -1,7 +1,7 @@
 """Certificates of the charm's own authorities: the peer, client and server authority.
 
-The only module that knows `cryptography`. Keys are ECDSA P-256: small, fast, and what etcd's own
-tools make. Time is an argument. Nothing here writes a file.
+The only module that knows `cryptography`. Keys are ECDSA P-256, which is small and fast, except where
+other programs need RSA. Time is an argument. Nothing here writes a file.
 """
 
 import datetime as dt
@@ -15,6 +15,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.fernet import Fernet, InvalidToken
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from etcd_charm.cluster.interfaces.tls import bound_name, split_pem
@@ -24,6 +25,7 @@ from etcdwire.data_classes import frozen
 AUTHORITY_DAYS = 3650
 LEAF_DAYS = 365
 CRL_DAYS = 3650
+RSA_BITS = 2048
 RENEW_BEFORE_DAYS = 60
 """Long enough for several update-status hooks even on a machine that is off for weeks."""
 CLOCK_SKEW = dt.timedelta(days=30)
@@ -49,6 +51,8 @@ TLS_CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _KEY = re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----)([^-]+)(-----END [A-Z ]+-----)")
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:@/-]{0,63}")
 
+_Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+
 
 class UnfitCertificate(Exception):  # noqa: N818 - says what a certificate is
     """A client certificate that is not let in; says why."""
@@ -72,7 +76,7 @@ def make_authority(name: str, now: dt.datetime, former: KeyPair | None = None) -
     if former is not None:
         known = x509.load_pem_x509_certificate(former.certificate.encode())
         begin, end = min(begin, known.not_valid_before_utc), max(end, known.not_valid_after_utc)
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = _generate_key()
     subject = _name_subject(name)
     usage = x509.KeyUsage(
         digital_signature=True, key_cert_sign=True, crl_sign=True, content_commitment=False,
@@ -169,9 +173,15 @@ def is_crl_usable(
     )
 
 
-def make_key() -> str:
-    """Return a new private key."""
-    return _encode_key(ec.generate_private_key(ec.SECP256R1()))
+def make_key(*, is_rsa: bool = False) -> str:
+    """Return a new private key. An RSA key takes about a tenth of a second."""
+    return _encode_key(_generate_key(is_rsa=is_rsa))
+
+
+def _generate_key(*, is_rsa: bool = False) -> _Key:
+    if is_rsa:
+        return rsa.generate_private_key(public_exponent=65537, key_size=RSA_BITS)
+    return ec.generate_private_key(ec.SECP256R1())
 
 
 def make_request(key: str, common_name: str, names: Iterable[str], mark: str) -> str:
@@ -208,6 +218,11 @@ def read_request_mark(request: str) -> str:
 def is_request_for(request: str, names: Iterable[str]) -> bool:
     """Whether a request has these names and no others, however their addresses are spelt."""
     return read_request_names(request) == set(map(_normalise, names))
+
+
+def is_rsa_request(request: str) -> bool:
+    """Whether a request is for an RSA key."""
+    return isinstance(x509.load_pem_x509_csr(request.encode()).public_key(), rsa.RSAPublicKey)
 
 
 def is_answer(certificate: str, request: str) -> bool:
@@ -251,10 +266,17 @@ def read_serial(certificate: str) -> int:
     return x509.load_pem_x509_certificate(certificate.encode()).serial_number
 
 
-def _load_key(text: str) -> ec.EllipticCurvePrivateKey:
-    key = serialization.load_pem_private_key(text.encode(), None)
-    assert isinstance(key, ec.EllipticCurvePrivateKey), "our own keys are of this kind"
+def _load_key(text: str) -> _Key:
+    key = _parse_key(text, is_trusted=True)
+    assert isinstance(key, _Key), "the charm makes no other keys"
     return key
+
+
+def _parse_key(text: str, *, is_trusted: bool) -> PrivateKeyTypes:
+    """Validating an RSA key takes as long as generating one, so trusted keys skip it."""
+    return serialization.load_pem_private_key(
+        text.encode(), None, unsafe_skip_rsa_key_validation=is_trusted
+    )
 
 
 def issue_leaf(
@@ -265,6 +287,7 @@ def issue_leaf(
     *,
     serves: bool,
     days: int = LEAF_DAYS,
+    is_rsa: bool = False,
 ) -> KeyPair:
     """Return a leaf for a client, or with `serves` for both ends of a connection.
 
@@ -272,7 +295,7 @@ def issue_leaf(
     """
     issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
     issuer_key = _load_key(authority.key)
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = _generate_key(is_rsa=is_rsa)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if serves:
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
@@ -308,7 +331,7 @@ def is_usable(
     try:
         leaf = x509.load_pem_x509_certificate(pair.certificate.encode())
         authority = x509.load_pem_x509_certificate(authority_pem.encode())
-        key = serialization.load_pem_private_key(pair.key.encode(), None)
+        key = _parse_key(pair.key, is_trusted=True)
         leaf.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):
         return False
@@ -347,14 +370,14 @@ def read_fingerprints(certificates: str) -> frozenset[str]:
     return frozenset(map(read_fingerprint, split_pem(certificates)))
 
 
-def is_pair(certificate: str, key: str) -> bool:
-    """Whether a certificate (the first of a chain) and a private key belong together."""
+def is_pair(certificate: str, key: str, *, is_trusted: bool = False) -> bool:
+    """Whether a certificate (the first of a chain) and a private key belong together.
+
+    ``is_trusted``: the charm generated the key, or has validated it before.
+    """
     try:
         leaf = x509.load_pem_x509_certificate(certificate.encode())
-        return (
-            leaf.public_key()
-            == serialization.load_pem_private_key(key.encode(), None).public_key()
-        )
+        return leaf.public_key() == _parse_key(key, is_trusted=is_trusted).public_key()
     except UNREADABLE:
         return False
 
@@ -590,7 +613,7 @@ def _encode(certificate: x509.Certificate) -> str:
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
 
-def _encode_key(key: ec.EllipticCurvePrivateKey) -> str:
+def _encode_key(key: _Key) -> str:
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,

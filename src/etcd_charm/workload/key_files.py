@@ -33,6 +33,7 @@ from etcd_charm.workload.certificates import (
     is_crl_usable,
     is_pair,
     is_request_for,
+    is_rsa_request,
     is_usable,
     issue_leaf,
     make_crl,
@@ -82,6 +83,9 @@ class KeyFiles:
         A new one is made when the names have changed, when the certificate ages, or when it is
         asked for. The last one with an answer stays until the new one has one, so that there is no
         gap; one that was refused gives way.
+
+        Requests are for an RSA key, because Vault's charm signs no other kind. An earlier charm's
+        request for a P-256 key stays as long as it has an answer.
         """
         if not wanted.wants_request:
             return ()
@@ -93,8 +97,10 @@ class KeyFiles:
         answered = [one for one in requests if related is not None and one == related.request]
         is_answered = bool(answered) and answered == requests[:1]
         is_due = is_answered and related is not None and _is_due(related, now)
-        if not requests or not is_request_for(requests[0], names) or self._renews or is_due:
-            key = read_text(self._paths.server_key) or make_key()
+        is_current = bool(requests) and is_request_for(requests[0], names)
+        is_signable = is_answered or (is_current and is_rsa_request(requests[0]))
+        if not (is_current and is_signable) or self._renews or is_due:
+            key = read_text(self._paths.server_key) or make_key(is_rsa=True)
             host.write_file(self._paths.server_key, key, mode=0o600)
             mark = f"{now.timestamp():.0f}-{uuid.uuid4().hex}"
             newest = make_request(key, addresses.client, names, mark)
@@ -105,8 +111,10 @@ class KeyFiles:
         return tuple(requests)
 
     def _choose_key(self, related: ServerMaterial) -> str:
-        """Return the key of a related certificate: its own, or the one that never left."""
-        return related.key or read_text(self._paths.server_key)
+        """Return the key of a related certificate, sent with it or kept here; empty if none fits."""
+        own = map(read_text, (self._paths.server_key, self._paths.former_server_key))
+        keys = [related.key] if related.key else own
+        return next((key for key in keys if is_pair(related.certificate, key, is_trusted=True)), "")
 
     def _keep_revoked(self, wanted: Wanted, now: dt.datetime) -> None:
         """Keep a list for each authority that clients may have a certificate of.
@@ -180,7 +188,7 @@ class KeyFiles:
         related = wanted.related_server
         key = self._choose_key(related) if related is not None else ""
         present = self.read_related_authority()
-        if related is not None and is_pair(related.certificate, key):
+        if related is not None and key:
             authority = join_authorities(related.ca)
             is_trusted = authority == present or wanted.trusts_related
             is_valid = not find_lapse(related.certificate, authority, now)
@@ -213,7 +221,7 @@ class KeyFiles:
     def _is_showable(self, wanted: Wanted, now: dt.datetime) -> bool:
         """Whether the server certificate on disk can be shown until a better one can."""
         present = _read_pair(self._paths.tls / "server.crt", self._paths.tls / "server.key")
-        if present is None or not is_pair(present.certificate, present.key):
+        if present is None or not is_pair(present.certificate, present.key, is_trusted=True):
             return False
         related = self.read_related_authority()
         if related and find_flaw(present.certificate, related, wanted.addresses.client):

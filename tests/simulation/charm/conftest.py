@@ -2,6 +2,10 @@
 
 import pytest
 
+from tests.unit.etcd_charm.conftest import rsa_pool
+
+__all__ = ["rsa_pool"]
+
 TOLD_WHOLE = ("test_restarted_agents.py", "test_upgrades.py")
 _TOLD = pytest.StashKey[set[str]]()
 

@@ -2,15 +2,17 @@
 
 import dataclasses
 import inspect
+import itertools
 import marshal
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import yaml
+from cryptography.hazmat.primitives.asymmetric import rsa
 from ops import framework, testing
 from ops._private import yaml as ops_yaml
 from scenario import _runtime
@@ -54,6 +56,25 @@ ops_yaml.safe_load = done_once(ops_yaml.safe_load)
 # ops checks the signature of each of sixty observers for every hook: a third of the rest.
 _ANY_CALL = SimpleNamespace(bind=lambda _event: None)
 framework.inspect = SimpleNamespace(**{**vars(inspect), "signature": lambda *_, **__: _ANY_CALL})
+
+RSA_KEYS = 8
+_generate_rsa_key = rsa.generate_private_key
+
+
+@cache
+def _pooled_rsa_key(_number: int, public_exponent: int, key_size: int) -> rsa.RSAPrivateKey:
+    return _generate_rsa_key(public_exponent, key_size)
+
+
+@pytest.fixture(autouse=True)
+def rsa_pool(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let all tests share a few RSA keys, because each takes a tenth of a second to generate."""
+    numbers = itertools.cycle(range(RSA_KEYS))
+
+    def draw(public_exponent: int, key_size: int) -> rsa.RSAPrivateKey:
+        return _pooled_rsa_key(next(numbers), public_exponent, key_size)
+
+    monkeypatch.setattr(rsa, "generate_private_key", draw)
 
 
 class FakeGoalState:

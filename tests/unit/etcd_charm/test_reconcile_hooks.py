@@ -4,6 +4,8 @@ import dataclasses
 import json
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import rsa
 from ops import testing
 
 from etcd_charm.cluster.facts import UserSpec
@@ -221,9 +223,25 @@ def test_a_consumer_gets_a_complete_message_with_a_certificate_of_its_own(bench,
     if endpoint == "db":
         assert message["connection_string"] == wanted.client_url
         assert message["version"] == "3.4.36"
+        key = x509.load_pem_x509_certificate(message["client_cert"].encode()).public_key()
+        assert isinstance(key, rsa.RSAPublicKey), "k8sd's LoadCertificate reads no other kind"
     else:
         assert message["cluster"] == f"etcd0={wanted.peer_url}"
         assert wanted.authorities.peer.certificate.strip() in message["client_ca"]
+
+
+def test_a_consumer_keeps_the_p256_certificate_of_an_earlier_charm(bench):
+    b = bench()
+    state = b.found()
+    consumer = testing.Relation("db", remote_app_name="app")
+    authority = b.engine.prepared[-1].authorities.client
+    pair = issue_leaf(authority, f"db-app-{consumer.id}", (), now(), serves=False)
+    content = {"certificate": pair.certificate, "private-key": pair.key}
+    secret = testing.Secret(content, owner="app", label=f"consumer-{consumer.id}")
+    state = change(state, relations={*state.relations, consumer}, secrets={*state.secrets, secret})
+    for _ in range(3):
+        state = b.run(b.context.on.update_status(), state)
+    assert state.get_relation(consumer.id).local_unit_data["client_key"] == pair.key
 
 
 @pytest.mark.parametrize(("endpoint", "key"), [("db", "connection_string"), ("proxy", "cluster")])

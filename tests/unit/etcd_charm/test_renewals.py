@@ -8,10 +8,11 @@ from dataclasses import replace
 import pytest
 
 from etcd_charm.cluster.interfaces.tls import ServerMaterial, decode_signed
-from etcd_charm.workload.certificates import make_authority, make_request, read_request_names
+from etcd_charm.workload.certificates import is_pair, is_rsa_request, make_authority, make_key, make_request, read_request_names
 from etcd_charm.workload.engines.interface import Addresses, Wanted
+from etcd_charm.workload.key_files import KeyFiles
 from tests.unit.etcd_charm.test_rotation import answered, demand_trusted, sign
-from tests.unit.etcd_charm.test_workload_files import NOW, authorities, paths
+from tests.unit.etcd_charm.test_workload_files import NOW, authorities, make_wanted, paths
 
 __all__ = ["authorities", "paths"]
 
@@ -101,6 +102,49 @@ def test_the_request_of_an_earlier_charm_is_renewed(paths, authorities):
     related = decode_signed([former], {"certificates": json.dumps([sign(former, THEIRS)])})
     later = NOW + dt.timedelta(days=300)
     assert keys.keep_requests(replace(wanted, related_server=related), later)[1:] == (former,)
+
+
+def ask_as_released(paths, authorities) -> tuple[KeyFiles, Wanted, str]:
+    """Leave the files of the released charms: a P-256 key, and a request for it."""
+    keys, wanted = KeyFiles(paths), make_wanted(authorities, wants_request=True)
+    keys.write(wanted, NOW)
+    names = read_request_names(keys.keep_requests(wanted, NOW)[0])
+    paths.server_key.unlink()
+    key = make_key()
+    request = make_request(key, "10.0.0.1", names, "0f" * 16)
+    (paths.admin / "server-request.key").write_text(key)
+    paths.requests.write_text(request)
+    return keys, wanted, request
+
+
+def test_an_unanswered_p256_request_is_followed_by_one_for_rsa(paths, authorities):
+    """The role that Vault's charm creates says: "role requires keys of type rsa"."""
+    keys, wanted, request = ask_as_released(paths, authorities)
+    newest, former = keys.keep_requests(wanted, NOW)
+    assert is_rsa_request(newest)
+    assert former == request, "somebody may be signing it by hand"
+    assert keys.keep_requests(wanted, NOW) == (newest, former)
+
+
+def test_a_p256_certificate_serves_until_its_renewal_is_signed(paths, authorities):
+    keys, wanted, request = ask_as_released(paths, authorities)
+    released_key = paths.former_server_key.read_text()
+
+    def serve(request: str, signed: dt.datetime, now: dt.datetime) -> tuple[str, ...]:
+        row = sign(request, THEIRS, signed)
+        related = decode_signed([request], {"certificates": json.dumps([row])})
+        keys.write(replace(wanted, related_server=related), now)
+        assert (paths.tls / "server.crt").read_text() == row["certificate"]
+        assert is_pair(row["certificate"], (paths.tls / "server.key").read_text())
+        return keys.keep_requests(replace(wanted, related_server=related), now)
+
+    assert serve(request, NOW, NOW) == (request,)
+    later = NOW + dt.timedelta(days=300)
+    renewal, _ = serve(request, NOW, later)
+    assert is_rsa_request(renewal)
+    assert serve(request, NOW, later) == (renewal, request)
+    assert serve(renewal, later, later) == (renewal,)
+    assert paths.former_server_key.read_text() == released_key, "a rollback needs it"
 
 
 def test_the_hooks_that_the_watch_gives_suffice_without_update_status(paths, authorities):

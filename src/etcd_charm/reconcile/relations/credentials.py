@@ -172,22 +172,27 @@ def keep_consumer(
     """
     known = bags.decode_object(bag, bags.CONSUMERS)
     key = str(relation.id)
-    name = name_consumer(relation)
     if key not in known:
         label = f"consumer-{key}"
         secret_id = _find_labelled(model, label)
         if not secret_id:
-            pair = issue_leaf(authority, name, (), now(), serves=False)
+            pair = _issue_for_consumer(authority, relation)
             secret_id = _id_of(app.add_secret(_encode(pair), label=label))
         bag[bags.CONSUMERS] = json.dumps({**known, key: secret_id}, sort_keys=True)
         return
     former = _load(model, known[key])
-    if not is_usable(former, authority.certificate, name, (), now()):
-        pair = issue_leaf(authority, name, (), now(), serves=False)
+    if not is_usable(former, authority.certificate, name_consumer(relation), (), now()):
+        pair = _issue_for_consumer(authority, relation)
         model.get_secret(id=known[key]).set_content(_encode(pair))
         issued = bags.decode_issued(bag.get(bags.ISSUED, ""))
         entry = describe_issued(former.certificate, ALL_KEYS)
         bag[bags.ISSUED] = bags.encode_issued((*issued, entry))
+
+
+def _issue_for_consumer(authority: KeyPair, relation: ops.Relation) -> KeyPair:
+    """Keys on `db` are RSA, the only kind that Canonical Kubernetes' `k8s certs-status` reads."""
+    name = name_consumer(relation)
+    return issue_leaf(authority, name, (), now(), serves=False, is_rsa=relation.name == "db")
 
 
 def load_consumer(

@@ -85,6 +85,11 @@ class Paths:
     @property
     def server_key(self) -> Path:
         """The key of this unit's certificate requests; it never leaves the unit."""
+        return self.admin / "server-request-rsa.key"
+
+    @property
+    def former_server_key(self) -> Path:
+        """The P-256 key of earlier charms' requests. After a rollback they fail on any other kind."""
         return self.admin / "server-request.key"
 
     @property
