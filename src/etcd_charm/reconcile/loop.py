@@ -291,7 +291,8 @@ class Reconciler:
         facts = self.observe(juju, prepared)
         facts, plan = self._carry_out(juju, prepared, facts, decide(facts))
         self._charm.unit.set_workload_version(self._workload.read_version(juju.settings.engine))
-        request_bucket(self._charm)
+        if waiting := request_bucket(self._charm, facts.now_s):
+            self._waits.append(waiting)
         if prepared is not None:
             problems[Code.STORAGE_UNUSABLE] = prepared.flaw
             problems[Code.CLIENT_REFUSED] = juju.grant_problem

@@ -66,6 +66,46 @@ def test_a_provider_of_version_0_waits_for_the_name_of_a_bucket(bench):
     assert asked(state)["bucket"].startswith("relation-")
 
 
+def wait_for_provider(b, state, seconds):
+    """Run the timer's hook, as if that much time had passed since the last one."""
+    store = state.get_relations("s3-parameters")[0]
+    since = str(int(store.local_unit_data["provider-silent-since"]) - seconds)
+    aged = replace(store, local_unit_data={"provider-silent-since": since})
+    return b.wake(change(state, relations={*state.relations} - {store} | {aged}))
+
+
+def answer(b, state, bag):
+    store = state.get_relations("s3-parameters")[0]
+    answered = replace(store, remote_app_data=bag)
+    relations = {*state.relations} - {store} | {answered}
+    return b.run(b.context.on.relation_changed(answered), change(state, relations=relations))
+
+
+def test_radosgw_sends_nothing_until_it_is_asked_for_a_bucket(bench):
+    """It creates only the first bucket that it is asked for, and echoes later names."""
+    b, state = related(bench, {})
+    assert b.engine.wakes[-1] == (30, "waiting for the s3 provider")
+    state = wait_for_provider(b, state, 30)
+    name = asked(state)["bucket"]
+    assert re.fullmatch(rf"etcd-{state.model.uuid[:8]}-\d+", name)
+    endpoint = "http://10.0.0.9:80"
+    state = answer(
+        b, state, {**KEYS, "bucket": name, "endpoint": endpoint, "tls-ca-chain": "null"}
+    )
+    assert asked(state)["bucket"] == name
+    assert "id" in act(b, state, "snapshot")["snapshot"]
+    assert b.engine.bucket == Bucket(name, "a", "s", endpoint)
+
+
+def test_a_provider_that_names_its_version_late_is_asked_for_no_bucket(bench):
+    """s3-integrator 2 would create it, and builds of September 2025 prefer it to the operator's."""
+    b, state = related(bench, {})
+    state = wait_for_provider(b, state, 0)
+    assert "bucket" not in asked(state)
+    state = wait_for_provider(b, answer(b, state, {"version": "1"}), 3600)
+    assert "bucket" not in asked(state)
+
+
 def test_applications_of_one_name_on_two_controllers_have_folders_of_their_own(bench):
     """They may share a bucket, where each drops its outdated snapshots."""
     (_, one), (b, other) = related(bench), related(bench)

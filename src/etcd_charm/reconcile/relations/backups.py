@@ -24,6 +24,7 @@ from etcd_charm.cluster.interfaces.buckets import (
 )
 from etcd_charm.cluster.interfaces.consumers import list_client_urls
 from etcd_charm.cluster.settings import describe_unreadable
+from etcd_charm.cluster.steps import Waiting, WokenBy
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
@@ -33,6 +34,9 @@ ENDPOINT: Final = "s3-parameters"
 VERSIONS: Final = {"version": "1", "lib-version": "1.0"}
 """Of the interface, for providers with its published library and for those with its copies."""
 KEY_OPTION: Final = "snapshot-key"
+SILENT_SINCE: Final = "provider-silent-since"
+SILENCE_S: Final = 30
+"""Longer than a provider takes for its relation-created hook, in which it names its version."""
 
 
 AGAIN_S: Final = 3600
@@ -60,18 +64,28 @@ def choose_folder(charm: ops.CharmBase) -> str:
     return name_folder(charm.model.name, charm.app.name, suffix)
 
 
-def request_bucket(charm: ops.CharmBase) -> None:
-    """Ask for keys in a secret; of a provider of version 0, for a bucket as it wants to be asked.
+def request_bucket(charm: ops.CharmBase, now_s: int) -> Waiting | None:
+    """Ask for keys in a secret, and name a bucket only if the provider needs that to answer.
 
-    Which bucket it is the provider decides.
+    Version 0 needs it. So does ceph-radosgw, which sends nothing first. A provider of version 1 may
+    create and use a bucket that we name, so a silent provider gets time to show its version.
     """
     relation = find_relation(charm.model)
     if relation is None or not charm.unit.is_leader():
-        return
-    request = {**VERSIONS, "requested-secrets": json.dumps(KEYS)}
-    if is_version_0(relation.data[relation.app]):
+        return None
+    request, answer = relation.data[charm.app], relation.data[relation.app]
+    bags.write(request, {**VERSIONS, "requested-secrets": json.dumps(KEYS)})
+    if "bucket" in request:
+        return None
+    if is_version_0(answer):
         request["bucket"] = f"relation-{relation.id}"
-    bags.write(relation.data[charm.app], request)
+    elif relation.units and not answer:
+        since_s = int(relation.data[charm.unit].setdefault(SILENT_SINCE, str(now_s)))
+        if not has_passed(SILENCE_S, since_s, now_s):
+            return Waiting("waiting for the s3 provider", WokenBy.TIMER, SILENCE_S)
+        # All users of a RADOS gateway share one namespace of buckets.
+        request["bucket"] = f"etcd-{charm.model.uuid[:8]}-{relation.id}"
+    return None
 
 
 def read_bucket(model: ops.Model) -> Bucket | None:
