@@ -8,8 +8,8 @@ generate-client-certificates:
   description: |
     Issue a client certificate for an operator.
     It is written to etcd_client_credentials.tar.gz in the home of the user `ubuntu` (mode 0600; an
-    archive from before is renamed): client.crt, client.key, ca.crt and README.txt. Results: `path`,
-    `cn`, `serial`, and `copy.cmd`, the command that fetches the archive.
+    archive from before is renamed): client.crt, client.key, ca.crt, README.txt, and client.p12 for
+    browsers. Results: `path`, `cn`, `serial`, and `copy.cmd`, which fetches the archive.
   params:
     cn:
       type: [string, number]
@@ -19,8 +19,8 @@ generate-client-certificates:
       type: [string, number]
       default: all-keys
       description: |
-        A role of the cluster; `all-keys` reads and writes every key. The user loses any other role,
-        also with certificates from before.
+        `all-keys` reads and writes every key, and `read-all-keys` only reads. Any other role must
+        exist. It replaces the user's roles, for earlier certificates too.
     validity-days:
       type: integer
       default: 365
@@ -39,8 +39,8 @@ package-client-credentials:
       type: [string, number]
       default: all-keys
       description: |
-        A role of the cluster; `all-keys` reads and writes every key. The user loses any other role,
-        also with certificates from before.
+        `all-keys` reads and writes every key, and `read-all-keys` only reads. Any other role must
+        exist. It replaces the user's roles, for earlier certificates too.
     validity-days:
       type: integer
       default: 365
@@ -108,8 +108,8 @@ restore:
     started once as a temporary member before anything stops. Then all members stop, this one
     starts on the new data, and the others join it again. If the new data does not serve, the former
     data comes back. Revisions continue above those that clients may have seen. Results: `restore.id`,
-    `restore.state`, `restore.revision`, and with a single unit `backup.path`. Large data takes
-    minutes: use --wait=30m.
+    `restore.state`, `restore.revision`, and with a single unit `backup.path`. A `warning` names the
+    users whose roles change. Large data takes minutes: use --wait=30m.
   params:
     path:
       type: string

@@ -7,11 +7,11 @@ brings the unit back. Refusals of the cluster keep their text.
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, UserSpec
-from etcd_charm.cluster.interfaces.access import ALL_KEYS, ROOT
+from etcd_charm.cluster.interfaces.access import ALL_KEYS, READ_ALL_KEYS, ROOT
 from etcd_charm.cluster.interfaces.client_grants import ROLE
 from etcd_charm.workload import cluster_view
 from etcd_charm.workload.machine.paths import Paths
@@ -31,6 +31,11 @@ PROMOTE_PAUSE_S = 0.5
 CHANGE_TIMEOUT_S = 5.0
 """A membership change passes through Raft, maybe behind an election."""
 SNAPSHOT_TIMEOUT_S = 600.0
+ALL_KEY_ROLES: Mapping[str, Literal["read", "readwrite"]] = {
+    ALL_KEYS: "readwrite",
+    READ_ALL_KEYS: "read",
+}
+"""The built-in roles, and their permission on every key."""
 EVERY_KEY = b"\0"
 """As beginning and as end: from the first key on, without an end."""
 
@@ -263,10 +268,12 @@ def _keep_users(client: Client, access: Access) -> None:
             client.role_add(ROOT)
         client.user_grant_role(ROOT, ROOT)
     _keep_all_keys(client, roles)
+    if any(user.role == READ_ALL_KEYS for user in access.users):
+        _keep_all_keys(client, roles, READ_ALL_KEYS)
     for user in access.users:
         if user.prefixes:
             _keep_own_role(client, roles, user)
-        elif user.role not in roles | {ROOT, ALL_KEYS}:
+        elif user.role not in roles | {ROOT, *ALL_KEY_ROLES}:
             # The role was deleted, or is newer than restored data. Without it the user may do nothing;
             # what must not wait for it is auth.
             user = replace(user, role="")
@@ -279,10 +286,10 @@ def _keep_users(client: Client, access: Access) -> None:
     client.auth_enable()
 
 
-def _keep_all_keys(client: Client, present: Collection[str]) -> None:
-    if ALL_KEYS not in present:
-        client.role_add(ALL_KEYS)
-    client.role_grant_permission(ALL_KEYS, EVERY_KEY, EVERY_KEY, "readwrite")
+def _keep_all_keys(client: Client, present: Collection[str], role: str = ALL_KEYS) -> None:
+    if role not in present:
+        client.role_add(role)
+    client.role_grant_permission(role, EVERY_KEY, EVERY_KEY, ALL_KEY_ROLES[role])
 
 
 def _keep_own_role(client: Client, present: Collection[str], user: UserSpec) -> None:
@@ -310,14 +317,23 @@ def add_user(client: Client, present: Collection[str], user: UserSpec) -> None:
 
 def set_role(client: Client, name: str, role: str) -> None:
     """Give a user one role, and take all others away."""
-    if role == ALL_KEYS and role not in client.role_list():  # auth has never been on
-        _keep_all_keys(client, ())
-    if role not in ("", ROOT):
-        client.role_get(role)  # no user is made for a role that is not there
+    roles = client.role_list()
+    if role not in ("", ROOT, *roles):
+        if role not in ALL_KEY_ROLES:
+            raise Retry(
+                f"role name not found: {role}. Use {ALL_KEYS} or {READ_ALL_KEYS}, or create it first"
+            )
+        _keep_all_keys(client, roles, role)
     add_user(client, client.user_list(), UserSpec(name, role))
     for other in client.user_get(name):
         if other != role:
             client.user_revoke_role(name, other)
+
+
+def read_roles(client: Client, names: Collection[str] | None = None) -> dict[str, Sequence[str]]:
+    """Return the roles of all users, or of those among the names."""
+    users = (name for name in client.user_list() if names is None or name in names)
+    return {name: client.user_get(name) for name in sorted(users)}
 
 
 def ask_revision(client: Client) -> int:

@@ -16,6 +16,7 @@ from cryptography.fernet import Fernet, InvalidToken
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from etcd_charm.cluster.interfaces.tls import bound_name, split_pem
@@ -318,6 +319,23 @@ def issue_leaf(
     if alternatives:
         builder = builder.add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
     return KeyPair(_encode(builder.sign(issuer_key, hashes.SHA256())), _encode_key(key))
+
+
+def encode_pkcs12(pair: KeyPair, password: str) -> bytes:
+    """Return a certificate and its key as browsers import them.
+
+    Older versions of macOS, Windows and Android read only 3DES with SHA-1, and some need a password.
+    """
+    encryption = (
+        serialization.PrivateFormat.PKCS12.encryption_builder()
+        .key_cert_algorithm(pkcs12.PBES.PBESv1SHA1And3KeyTripleDESCBC)
+        .hmac_hash(hashes.SHA1())  # noqa: S303 - see above
+        .build(password.encode())
+    )
+    certificate = x509.load_pem_x509_certificate(pair.certificate.encode())
+    name = read_common_name(pair.certificate).encode()
+    key = _load_key(pair.key)
+    return pkcs12.serialize_key_and_certificates(name, key, certificate, None, encryption)
 
 
 def is_usable(

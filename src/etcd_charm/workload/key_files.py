@@ -114,7 +114,9 @@ class KeyFiles:
         """Return the key of a related certificate, sent with it or kept here; empty if none fits."""
         own = map(read_text, (self._paths.server_key, self._paths.former_server_key))
         keys = [related.key] if related.key else own
-        return next((key for key in keys if is_pair(related.certificate, key, is_trusted=True)), "")
+        return next(
+            (key for key in keys if is_pair(related.certificate, key, is_trusted=True)), ""
+        )
 
     def _keep_revoked(self, wanted: Wanted, now: dt.datetime) -> None:
         """Keep a list for each authority that clients may have a certificate of.

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.workload.admin import Admin, ask_revision, set_role
+from etcd_charm.workload.admin import Admin, ask_revision, read_roles, set_role
 from etcd_charm.workload.cluster_view import reword
 from etcd_charm.workload.engines.interface import Fingerprint, Maintenance
 from etcd_charm.workload.machine import host
@@ -132,12 +132,7 @@ class Upkeep(Maintenance):
     def read_roles(
         self, urls: Sequence[str], names: Collection[str]
     ) -> Mapping[str, Sequence[str]]:
-
-        def ask(client: Client) -> dict[str, Sequence[str]]:
-            present = set(client.user_list()).intersection(names)
-            return {name: client.user_get(name) for name in sorted(present)}
-
-        done = self._ask(urls, ask, CALL_TIMEOUT_S)
+        done = self._ask(urls, lambda client: read_roles(client, names), CALL_TIMEOUT_S)
         assert isinstance(done, dict)
         return done
 

@@ -27,7 +27,13 @@ from etcd_charm.workload.cluster_view import Marks
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import EtcdEngine, check_programs
 from etcd_charm.workload.engines.etcd_certificates import Reader
-from etcd_charm.workload.engines.interface import Addresses, Authorities, RestoreOptions, Wanted
+from etcd_charm.workload.engines.interface import (
+    Addresses,
+    Authorities,
+    RestoreOptions,
+    RestoreReport,
+    Wanted,
+)
 from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
@@ -217,8 +223,8 @@ def save_snapshot(started: Started, tmp_path: Path) -> Path:
 
 def restore_snapshot(
     started: Started, source: Path, tmp_path: Path, access: Access | None = None
-) -> tuple[restoring.Machine, int]:
-    """Prepare a restore of a snapshot; return the machine, and the restored revision."""
+) -> tuple[restoring.Machine, RestoreReport]:
+    """Prepare a restore of a snapshot; return the machine, and the report."""
     admin, wanted = started
     paths = Paths(charm=ROOT, root=tmp_path)
     memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
@@ -227,7 +233,7 @@ def restore_snapshot(
     options = RestoreOptions(
         "r1", "new", source, tmp_path, keeps_backup=False, allows_rollback=True, access=access
     )
-    return machine, restoring.prepare_restore(machine, wanted, None, options).revision
+    return machine, restoring.prepare_restore(machine, wanted, None, options)
 
 
 def ask_restored_as_stranger(
@@ -270,6 +276,33 @@ def test_restored_data_that_had_no_users_serves_nobody_without_rights(
     assert refusals == ["etcdserver: permission denied"]
 
 
+def test_a_read_only_user_reads_every_key_and_writes_none(
+    started: Started, tmp_path: Path
+) -> None:
+    admin, wanted = started
+    urls, care = [wanted.client_url], Upkeep(admin, Path("raftkvctl"))
+    admin.keep_access(urls, Access(is_enabled=True, users=()))
+    with pytest.raises(Retry, match=r"read-only\. Use all-keys or read-all-keys"):
+        care.set_role(urls, "viewer", "read-only")
+    care.set_role(urls, "viewer", "read-all-keys")
+    now = dt.datetime.now(dt.timezone.utc)
+    pair = issue_leaf(wanted.authorities.client, "viewer", (), now, serves=False, is_rsa=True)
+    (tmp_path / "viewer.pem").write_text(pair.certificate + pair.key)
+    tls = ClientTLS(admin.tls.ca_file, *[str(tmp_path / "viewer.pem")] * 2)
+    with Client(urls, tls=tls) as client:
+        assert client.get(b"a") is None
+        with pytest.raises(RequestError, match="permission denied"):
+            client.put(b"a", b"1")
+
+
+def test_a_restore_reports_the_roles_of_its_data(started: Started, tmp_path: Path) -> None:
+    """The snapshot is older than both roles. Only the built-in one comes back."""
+    users = (UserSpec("alice", "readers"), UserSpec("viewer", "read-all-keys"))
+    source = save_snapshot(started, tmp_path)
+    _, report = restore_snapshot(started, source, tmp_path, Access(is_enabled=True, users=users))
+    assert report.roles == {"alice": (), "root": ("root",), "viewer": ("read-all-keys",)}
+
+
 def test_restored_data_has_auth_off_where_the_options_have_none(
     started: Started, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -296,8 +329,8 @@ def test_a_snapshot_is_tried_whatever_the_related_authority_has_signed(
     bundle = theirs.certificate + wanted.server_bundle
     wanted = dataclasses.replace(wanted, related_server=related, server_bundle=bundle)
     assert KeyFiles(Paths(charm=ROOT, root=tmp_path)).write(wanted, now) == theirs.certificate
-    _, revision = restore_snapshot((admin, wanted), source, tmp_path)
-    assert revision
+    _, report = restore_snapshot((admin, wanted), source, tmp_path)
+    assert report.revision
 
 
 def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: Started) -> None:

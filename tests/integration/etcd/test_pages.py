@@ -291,7 +291,8 @@ def test_access_and_revert_keys(juju, shell):
 def test_dashboard(shell, keys):
     page = Page("docs/how-to/dashboard.md", shell)
     page.replace("https://10.0.0.1:2379", keys.endpoints[0])
-    page.run("pkcs12", instead=("-export", "-export -passout pass:"))
+    page.run("tar xzf")
+    assert (shell.directory / "client.p12").is_file()
     assert "<html" in page.run("curl")
     page.end()
 

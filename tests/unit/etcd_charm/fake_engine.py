@@ -190,6 +190,9 @@ class FakeEngine:
         """Users that somebody has made by hand."""
         self.former: list[str] = []
         """Users that came with data, each with a role of its own."""
+        self.roles: dict[str, list[str]] = {}
+        """Roles that differ from those that the charm has granted."""
+        self.restored_roles: dict[str, list[str]] | None = None
         self.renewals = 0
         self.lapse_checks = 0
         self.proof_hash = 5
@@ -427,6 +430,7 @@ class FakeEngine:
         roles = {user.name: [user.role] for access in self.access[-1:] for user in access.users}
         roles |= {name: [] for name in self.present}
         roles |= {name: [f"etcd-client:{name}"] for name in self.former}
+        roles |= self.roles
         return {name: roles[name] for name in names if name in roles}
 
     def renew_certificates(self) -> None:
@@ -515,7 +519,7 @@ class FakeEngine:
         self.prepare(wanted, storage)
         self.restored.append(options)
         self.restore_state = RestoreState.READY
-        return RestoreReport(RestoreState.READY, revision=10_000_005)
+        return RestoreReport(RestoreState.READY, revision=10_000_005, roles=self.restored_roles)
 
     def read_restore(self) -> RestoreReport:
         if not self.restored:

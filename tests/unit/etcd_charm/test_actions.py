@@ -6,6 +6,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, pkcs12
 from ops import testing
 
 from etcd_charm.reconcile.actions.context import format_size, limit_lines
@@ -47,17 +48,22 @@ def test_health_of_a_broken_cluster_fails_and_still_says_who(bench):
 
 
 @pytest.mark.parametrize("name", ["generate-client-certificates", "package-client-credentials"])
-def test_credentials_are_an_archive_of_four_files(bench, name):
+def test_credentials_are_an_archive_of_five_files(bench, name):
     b = bench()
     results = run_action(b, name, b.found())
     assert results["copy"]["cmd"] == "juju scp etcd/0:etcd_client_credentials.tar.gz ."
     with tarfile.open(fileobj=io.BytesIO(b.engine.private_files[ARCHIVE])) as archive:
         files = {member.name: archive.extractfile(member).read() for member in archive}
         assert all(member.mode == 0o600 for member in archive)
-    assert set(files) == {"client.crt", "client.key", "ca.crt", "README.txt"}
+    assert set(files) == {"client.crt", "client.key", "client.p12", "ca.crt", "README.txt"}
     assert read_common_name(files["client.crt"].decode()) == "operator"
     assert b"PRIVATE KEY" in files["client.key"]
     assert "PRIVATE" not in str(results)
+    password = files["README.txt"].split()[-1]
+    key, certificate, _ = pkcs12.load_key_and_certificates(files["client.p12"], password)
+    assert certificate.public_bytes(Encoding.PEM) == files["client.crt"]
+    assert key.public_key() == certificate.public_key()
+    assert password.decode() not in str(results)
 
 
 def test_snapshot_says_where_it_is_and_how_to_fetch_it(bench):

@@ -8,7 +8,14 @@ from dataclasses import replace
 import pytest
 
 from etcd_charm.cluster.interfaces.tls import ServerMaterial, decode_signed
-from etcd_charm.workload.certificates import is_pair, is_rsa_request, make_authority, make_key, make_request, read_request_names
+from etcd_charm.workload.certificates import (
+    is_pair,
+    is_rsa_request,
+    make_authority,
+    make_key,
+    make_request,
+    read_request_names,
+)
 from etcd_charm.workload.engines.interface import Addresses, Wanted
 from etcd_charm.workload.key_files import KeyFiles
 from tests.unit.etcd_charm.test_rotation import answered, demand_trusted, sign

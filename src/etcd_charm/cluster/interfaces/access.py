@@ -14,7 +14,7 @@ in before it begins to follow.
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from etcd_charm.cluster.facts import Access, DataState, Facts, StandbyView, UserSpec
@@ -25,6 +25,8 @@ from etcdwire.data_classes import frozen
 ROOT: Final = "root"
 ALL_KEYS: Final = "all-keys"
 """The role that reads and writes every key."""
+READ_ALL_KEYS: Final = "read-all-keys"
+"""The role that reads every key. It is created when a user first needs it."""
 OFF: Final = "off"
 UNKNOWN: Final = "unknown"
 """Recorded before the switch is turned, and for data that came with one of its own, as a snapshot does."""
@@ -186,3 +188,28 @@ def list_users(
         {name: UserSpec(name, role or ALL_KEYS, keeps_roles=True) for name, role in issued}
     )
     return tuple(users[name] for name in sorted(users))
+
+
+def list_role_changes(
+    before: Mapping[str, Sequence[str]], after: Mapping[str, Sequence[str]]
+) -> list[str]:
+    """Return a line for each user whose roles differ, given the roles by user."""
+    lines = []
+    for name in sorted({*before, *after} - {ROOT}):
+        old, new = set(before.get(name, ())), set(after.get(name, ()))
+        if old and not new:
+            lines.append(f"{name} loses all access (had {_join(old)})")
+        elif old != new:
+            lines.append(f"{name} gets {_join(new)} (had {_join(old)})")
+    return lines
+
+
+def describe_roles(issued: str, present: Sequence[str]) -> str:
+    """Return a user's roles in the cluster, and the certificate's own if that differs."""
+    text = _join(present)
+    return text if list(present) == [issued] else f"{text} (issued with role {issued})"
+
+
+def _join(roles: Iterable[str]) -> str:
+    names = ",".join(sorted(roles))
+    return f"role {names}" if names else "no role"

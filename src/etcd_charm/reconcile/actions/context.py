@@ -1,7 +1,7 @@
 """Shared base of all actions."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -75,6 +75,17 @@ class ActionContext:
             raise ActionRefused(
                 f"recorded, but not done on {self.charm.unit.name} yet: {obstacle}"
             )
+
+    def read_roles(self, facts: Facts) -> Mapping[str, Sequence[str]]:
+        """Return the roles of each user of the cluster.
+
+        Raises:
+            Retry: the cluster does not answer.
+        """
+        if facts.view is None or not facts.view.has_quorum:
+            raise Retry("the cluster has no quorum")
+        urls, maintenance = list_urls(facts.view), self.workload.maintenance
+        return maintenance.read_roles(urls, maintenance.list_users(urls))
 
     def lead(self, juju: JujuFacts) -> ops.RelationDataContent:
         """Return the application's databag.

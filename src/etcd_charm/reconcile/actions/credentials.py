@@ -4,13 +4,14 @@ import io
 import re
 import secrets
 import tarfile
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 import ops
 
+from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Facts, Rotation
-from etcd_charm.cluster.interfaces.access import ALL_KEYS, ROOT, is_on, is_reserved
+from etcd_charm.cluster.interfaces.access import ALL_KEYS, ROOT, describe_roles, is_on, is_reserved
 from etcd_charm.cluster.interfaces.consumers import list_client_urls
 from etcd_charm.cluster.interfaces.rotation import (
     PHASES,
@@ -33,7 +34,7 @@ from etcd_charm.reconcile.actions.context import (
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.credentials import REVOKING_S
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
-from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS
+from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS, KeyPair, encode_pkcs12
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 ARCHIVE = "etcd_client_credentials.tar.gz"
@@ -66,7 +67,12 @@ README = """Client credentials of the etcd application {application}.
 For version 2 of the API the names are ETCDCTL_ENDPOINT, ETCDCTL_CA_FILE, ETCDCTL_CERT_FILE and
 ETCDCTL_KEY_FILE. curl takes --cacert ca.crt --cert client.crt --key client.key.
 The holder of client.key is user {name} of the cluster, with the role {role}.
+
+For the dashboard, import client.p12 into your browser. Its password is {password}
 """
+ROLES_UNKNOWN = (
+    "these are the roles that the certificates were issued with, and may be outdated: {}"
+)
 
 
 class CredentialActions:
@@ -113,16 +119,14 @@ class CredentialActions:
         elif facts.view.standby is not None and juju.settings.has_auth:
             event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
         self._remember(leaf.certificate, role)
-        urls = list_client_urls(facts.view)
-        readme = README.format(
-            application=self.context.charm.app.name, endpoints=",".join(urls), name=name, role=role
+        files = _list_files(
+            leaf,
+            wanted.server_bundle,
+            application=self.context.charm.app.name,
+            endpoints=",".join(list_client_urls(facts.view)),
+            name=name,
+            role=role,
         )
-        files = {
-            "client.crt": leaf.certificate,
-            "client.key": leaf.key,
-            "ca.crt": wanted.server_bundle,
-            "README.txt": readme,
-        }
         path = HOME / ARCHIVE
         self.context.workload.write_private(path, lambda target: _pack(target, files))
         unit = self.context.charm.unit.name
@@ -214,7 +218,18 @@ class CredentialActions:
 
     def _list_certificates(self, event: ops.ActionEvent) -> None:
         juju, facts = self.context.observe()
-        lines = [f"{e.cn} {e.serial} until {e.ends} role {e.role}" for e in juju.issued]
+        roles: Mapping[str, Sequence[str]] | None = None
+        if juju.issued and juju.settings.has_auth:
+            try:
+                roles = self.context.read_roles(facts)
+            except Retry as obstacle:
+                event.set_results({"warning": ROLES_UNKNOWN.format(obstacle)})
+        lines = []
+        for entry in juju.issued:
+            role = entry.role or ALL_KEYS
+            present = [role] if roles is None else roles.get(entry.cn, ())
+            described = describe_roles(role, present)
+            lines.append(f"{entry.cn} {entry.serial} until {entry.ends} {described}")
         lines += [f"{name} (related application)" for name in juju.consumers]
         lines += [
             f"{grant.user} (related application, keys below {grant.prefix})"
@@ -291,10 +306,20 @@ def _read_serial(text: str) -> str:
         raise ActionRefused(f"serial is a hexadecimal number, not {text!r}") from None
 
 
-def _pack(target: Path, files: dict[str, str]) -> None:
+def _list_files(leaf: KeyPair, ca: str, **readme: str) -> dict[str, bytes]:
+    password = secrets.token_hex(12)
+    return {
+        "client.crt": leaf.certificate.encode(),
+        "client.key": leaf.key.encode(),
+        "client.p12": encode_pkcs12(leaf, password),
+        "ca.crt": ca.encode(),
+        "README.txt": README.format(password=password, **readme).encode(),
+    }
+
+
+def _pack(target: Path, files: dict[str, bytes]) -> None:
     with tarfile.open(target, "w:gz") as archive:
-        for name, content in files.items():
-            data = content.encode()
+        for name, data in files.items():
             info = tarfile.TarInfo(name)
             info.size = len(data)
             info.mode = 0o600

@@ -19,6 +19,7 @@ from etcd_charm.cluster.facts import (
     RestoreState,
     SnapshotRecord,
 )
+from etcd_charm.cluster.interfaces.access import list_role_changes
 from etcd_charm.cluster.interfaces.buckets import (
     SCHEDULED,
     choose_second,
@@ -59,6 +60,7 @@ from etcd_charm.workload.backups.snapshots import describe_new_folder
 from etcd_charm.workload.engines.interface import (
     Proof,
     RestoreOptions,
+    RestoreReport,
     SnapshotFile,
     SnapshotStore,
 )
@@ -72,6 +74,9 @@ UNVERIFIED_FOLDER = SCHEDULED_FOLDER / "unverified"
 """Has the last scheduled snapshot until a member has served from it: it takes no good one's place."""
 CUT_OFF = "this member has no quorum: the snapshot lacks what the others have written without it"
 TAKES_WRITES = "with the restored data this cluster takes writes, and follows no other one"
+ROLES_CHANGE = (
+    "the snapshot has other users or roles. Create and grant again those that you still need:"
+)
 V2_LEFT = (
     "the snapshot's keys of v2 are not restored, because v2 is not served: see the option enable-v2, "
     "then restore again. They are in {}"
@@ -316,6 +321,7 @@ class SnapshotActions:
             options = self._read_restore_options(event, facts, order, source)
             self.context.reconciler.adopt_options(juju)
             report = self.context.workload.prepare_restore(wanted, juju.storage, options)
+        changes = self._describe_role_changes(facts, report)
         event.log(f"the snapshot is good: revision {report.revision}; stopping the members")
         order = replace(order, ordered_s=int(time.time()))
         bags.write(bag, {bags.RESTORE: bags.encode_restore(order), bags.RESTORE_FAILURE: ""})
@@ -331,7 +337,19 @@ class SnapshotActions:
         self._say_restored(event, juju, order, report.revision)
         v2_left = V2_LEFT.format(report.v2_left) if report.v2_left else ""
         took_no_writes = facts.view and (facts.view.standby or facts.view.is_fenced)
-        _warn(event, warning, v2_left, TAKES_WRITES if took_no_writes else "")
+        _warn(event, warning, v2_left, TAKES_WRITES if took_no_writes else "", changes)
+
+    def _describe_role_changes(self, facts: Facts, report: RestoreReport) -> str:
+        """Return whose access the restored data changes. Without a quorum, go by the certificates."""
+        if report.roles is None or not facts.settings.has_auth:
+            return ""
+        after = report.roles
+        try:
+            before = self.context.read_roles(facts)
+        except Retry:
+            before = {**after, **{user.name: [user.role] for user in facts.users}}
+        lines = list_role_changes(before, after)
+        return limit_lines([ROLES_CHANGE, *lines]) if lines else ""
 
     def _read_restore_options(
         self, event: ops.ActionEvent, facts: Facts, order: Restore, source: Path

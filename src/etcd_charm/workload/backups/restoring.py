@@ -20,7 +20,7 @@ from typing import Any
 
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Access, RestoreState
-from etcd_charm.workload.admin import Admin, ask_revision
+from etcd_charm.workload.admin import Admin, ask_revision, read_roles
 from etcd_charm.workload.backups import snapshots, v2_keys
 from etcd_charm.workload.certificates import issue_leaf
 from etcd_charm.workload.cluster_view import is_fence
@@ -151,7 +151,9 @@ def prepare_restore(
     )
     machine.memory.change(restore=memory)
     unserved = v2_target if v2_target.is_file() else None
-    return RestoreReport(state=RestoreState.READY, revision=proof.revision, v2_left=unserved)
+    return RestoreReport(
+        RestoreState.READY, revision=proof.revision, v2_left=unserved, roles=proof.roles
+    )
 
 
 def _drop_folders(home: Path, prefix: str) -> None:
@@ -289,7 +291,7 @@ def prove(
 
 
 def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> Proof:
-    """End the alarms that were about the snapshot's cluster, and write the keys of v2.
+    """End the alarms that were about the snapshot's cluster, read the roles, and write the keys of v2.
 
     etcd's snapshots have its alarms. One that says that the data is damaged stays.
 
@@ -300,6 +302,7 @@ def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> P
         for alarm in client.alarm_list():  # any that stays is named by the status
             if alarm.kind == "NOSPACE" or is_fence(alarm):
                 client.alarm_disarm(alarm)
+        proof = replace(proof, roles=read_roles(client))
     if v2_tree is None:
         return proof
     try:

@@ -239,6 +239,8 @@ class RestoreReport:
     """Whether the restored data took the place of the present, and may serve."""
     v2_left: Path | None = None
     """The file with the snapshot's keys of v2, if the engine does not serve these."""
+    roles: Mapping[str, Sequence[str]] | None = None
+    """The roles of each user in the prepared data; `None` if they are not known."""
 
 
 class Engine(Protocol):
@@ -310,6 +312,8 @@ class Proof:
     compact_revision: int = 0
     lacks_v2: bool = False
     """Whether the snapshot has keys of v2 that it did not take, because it does not serve v2."""
+    roles: Mapping[str, Sequence[str]] | None = None
+    """The roles of each user, if it was asked and has answered."""
 
 
 @frozen
