@@ -64,9 +64,14 @@ variable "endpoint_bindings" {
 }
 
 variable "resources" {
-  description = "Revisions of the charm's resources, by name."
+  description = "Must be empty: the provider cannot upload files, and a local charm has no revisions."
   type        = map(string)
   default     = null
+
+  validation {
+    condition     = try(length(var.resources), 0) == 0
+    error_message = "Terraform cannot attach files to a local charm. After the apply, run juju attach-resource."
+  }
 }
 
 variable "config" {

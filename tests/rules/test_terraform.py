@@ -64,6 +64,8 @@ def test_the_module_is_formatted():
         ((), ""),
         (("-var", 'config={snapshot-schedule="daily"}'), ""),
         (("-var", 'config={snapshot_schedule="daily"}'), "no option"),
+        (("-var", "resources={}"), ""),
+        (("-var", 'resources={etcd="./etcd"}'), "attach-resource"),
         (("-var", "units=0"), "at least one"),
         (("-var", "base=ubuntu@20.04"), "ubuntu@22.04"),
     ],

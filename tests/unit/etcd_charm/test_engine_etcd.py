@@ -91,6 +91,17 @@ def test_programs_that_are_not_etcd_are_refused(paths, tmp_path):
         EtcdEngine(paths).install(Supplies("etcd", files))
 
 
+def test_the_package_of_ubuntu_22_04_is_refused_with_the_remedy(paths):
+    paths.distribution.mkdir(parents=True, exist_ok=True)
+    for name, line in (("etcd", "etcd Version: 3.3.25"), ("etcdctl", "etcdctl version: 3.3.25")):
+        (paths.distribution / name).write_text(f"#!/bin/sh\necho {line}\n")
+        (paths.distribution / name).chmod(0o755)
+    with pytest.raises(
+        NeedsOperator, match=r"3\.3\.25, and 3\.4 .* juju attach-resource store etcd="
+    ):
+        EtcdEngine(paths).install(Supplies("store", {}))
+
+
 class Releases:
     """Attaches programs that say a version, beside a member that says the cluster's."""
 

@@ -2,7 +2,7 @@
 
 An agent is a subordinate on the same machine, so it finds the metrics on the loopback address, in
 plain http: no certificate has to leave the charm, and no port is open to the network. The engine's
-log is in the machine's journal, which agents read by themselves.
+log is in the machine's journal. opentelemetry-collector reads it only as rsyslog's /var/log/syslog.
 
 The databag holds one JSON object, as the interface's library writes it. Alert rules and dashboards
 are files of the charm; `%%juju_topology%%` in a rule stands for this application.
