@@ -121,6 +121,8 @@ class EtcdCharm(ops.CharmBase):
     def _on_change(self, event: ops.EventBase) -> None:
         if isinstance(event, ops.RelationDepartedEvent):
             self._reconciler.inherit(event.relation.id, event.unit.name)
+        if isinstance(event, ops.InstallEvent | ops.StartEvent | ops.UpgradeCharmEvent):
+            self._reconciler.forget_missing_resources()
         self._reconciler.run(is_wake=isinstance(event, ClusterWakeEvent))
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:

@@ -167,6 +167,7 @@ class ClientRefusal:
 
     application: str
     refusal: Refusal
+    relation_id: int
 
 
 class RestoreState(enum.Enum):
@@ -245,6 +246,7 @@ class PeerUnit:
     """Fingerprints of the authorities by which this unit knows servers, and has sent to consumers."""
     applications_address: str = ""
     """Where applications on `etcd-client` reach this unit, if that is another address."""
+    public_address: str = ""
     client_trust: frozenset[str] = frozenset()
     """Fingerprints of the certificates of `etcd-client` that this unit's engine lets in."""
     round_trip_ms: int = 0
@@ -353,6 +355,8 @@ class EngineFacts:
     """When the first certificate that this unit shows ends."""
     has_related_certificate: bool = False
     """Whether a related authority signed the server certificate that is in use."""
+    server_names: frozenset[str] = frozenset()
+    """The addresses and host names in that certificate."""
     data: DataState = DataState.NEW
     started_with: str = ""
     """Fingerprint of the configuration that the running engine was started with."""
@@ -575,6 +579,8 @@ class Facts(ModelFacts):
     users_gone: tuple[str, ...] = ()
     applications_address: str = ""
     """Where applications on `etcd-client` reach this unit, if that is another address."""
+    public_address: str = ""
+    """Where outside clients reach it, if that is another address and its certificate names it."""
     client_refusals: tuple[ClientRefusal, ...] = ()
     is_to_follow: bool = False
     """The option `follow` names another cluster."""

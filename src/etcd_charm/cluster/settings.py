@@ -135,7 +135,7 @@ def describe_unreadable(uri: str, application: str) -> str:
     )
 
 
-def _is_host(text: str) -> bool:
+def is_host(text: str) -> bool:
     """Whether a text is an address or a host name; a name whose end is a number is neither."""
     try:
         ipaddress.ip_address(text)
@@ -205,7 +205,7 @@ def _text(pattern: re.Pattern[str], hint: str, none: str = "") -> "Reader":
 
 def _names(value: Option) -> tuple[str, ...]:
     names = [name for name in re.split(r"[\s,]+", str(value)) if name]
-    wrong = [name for name in names if not _is_host(name.replace("{unit}", "unit-0"))]
+    wrong = [name for name in names if not is_host(name.replace("{unit}", "unit-0"))]
     if wrong:
         raise _UnusableError(f"{wrong[0]!r} is neither a host name nor an address")
     return tuple(sorted(set(names)))

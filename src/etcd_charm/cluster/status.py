@@ -407,11 +407,12 @@ def _list_clients(facts: Facts) -> Iterator[Condition]:
     if refused:
         first = refused[0]
         more = f" (and {len(refused) - 1} more)" if len(refused) > 1 else ""
-        yield Code.CLIENT_REFUSED.report(f"{first.application} is refused{more}: {first.refusal}")
+        text = f"{first.application} (relation {first.relation_id}) is refused{more}"
+        yield Code.CLIENT_REFUSED.report(f"{text}: {first.refusal}")
     for entry in facts.client_refusals:
         if entry not in refused:
-            text = f"{entry.application} is not let in yet: {entry.refusal.problem}"
-            yield Code.CLIENT_PENDING.report(text)
+            text = f"{entry.application} (relation {entry.relation_id}) is not let in yet"
+            yield Code.CLIENT_PENDING.report(f"{text}: {entry.refusal.problem}")
 
 
 def _list_backups(facts: Facts) -> Iterator[Condition]:

@@ -11,6 +11,7 @@ from dataclasses import replace
 import ops
 
 from etcd_charm.cluster.errors import Retry
+from etcd_charm.cluster.settings import is_host
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.workload.engines.config_files import unbracket
 from etcd_charm.workload.engines.interface import Addresses
@@ -22,10 +23,11 @@ APPLICATIONS = "etcd-client"
 """Its space may be another one. It counts as soon as somebody is related."""
 
 
-def read_addresses(model: ops.Model, shown: Mapping[str, str]) -> Addresses:
+def read_addresses(model: ops.Model, shown: Mapping[str, str], public: str) -> Addresses:
     """Return the addresses of both planes.
 
     `shown` is this unit's own databag, which holds the addresses that the member has.
+    `public` is the unit's public address, or empty if it is unknown.
 
     Raises:
         Retry: while there is no address.
@@ -34,12 +36,26 @@ def read_addresses(model: ops.Model, shown: Mapping[str, str]) -> Addresses:
     peer, peer_bind = _read_binding(model, PEER_BINDING, unbracket(url.rpartition(":")[0]))
     client, client_bind = _read_binding(model, CLIENT_BINDING, shown.get(bags.ADDRESS, ""))
     own = Addresses(peer=peer, client=client, peer_bind=peer_bind, client_bind=client_bind)
+    public = public or shown.get(bags.PUBLIC, "")
+    if public != client and is_host(public):
+        own = replace(own, public=public)
     if not model.relations.get(APPLICATIONS):
         return own
     address, bind = _read_binding(model, APPLICATIONS, shown.get(bags.APPLICATIONS, ""))
     if client in _list_addresses(_find_network(model, APPLICATIONS)):
         return own
     return replace(own, applications=address, applications_bind=bind)
+
+
+def is_reached_publicly(relation: ops.Relation, unit: ops.Unit, addresses: Addresses) -> bool:
+    """Whether Juju gives a relation the public address.
+
+    Juju 3.6 does so across models, unless the endpoint is bound to a space. It decides alike for all
+    units, which cannot read each other's databags here.
+    """
+    return (
+        bool(addresses.public) and relation.data[unit].get("ingress-address") == addresses.public
+    )
 
 
 def _read_binding(model: ops.Model, endpoint: str, present: str) -> tuple[str, str]:

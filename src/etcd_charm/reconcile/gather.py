@@ -239,7 +239,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         Retry: while Juju knows no address of this unit, or etcd does not judge a certificate.
     """
     relation, bag, own = _read_bags(charm)
-    addresses = read_addresses(charm.model, own)
+    addresses = read_addresses(charm.model, own, goal_state.read_public_address())
     chosen = _choose_options(charm, bag or {}, machine, addresses)
     related, ca, flaw = _read_related(charm, addresses.client, chosen.reader)
     revoking = credentials.list_revoking(bag or {})

@@ -1,12 +1,14 @@
 """Juju's goal state: present and leaving units.
 
 ops counts planned units but does not name them, and it reads the databags of present members
-only, so the hook tools are called directly.
+only, so the hook tools are called directly. Nor does it offer the public address.
 """
 
 import contextlib
+import subprocess
 import time
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Protocol
 
 from ops import hookcmds
@@ -34,6 +36,9 @@ class GoalState(Protocol):
     def read_leaver(self, relation_id: int, unit: UnitName) -> Mapping[str, str]:
         """Return the databag of a unit that left a relation; empty if it never had one."""
 
+    def read_public_address(self) -> str:
+        """Return this unit's address in `juju status`; empty if Juju does not say."""
+
 
 class JujuGoalState:
     """goal-state of the running hook."""
@@ -56,6 +61,16 @@ class JujuGoalState:
             return hookcmds.relation_get(relation_id, unit=unit)
         except hookcmds.Error:
             return {}
+
+    def read_public_address(self) -> str:
+        """Return this unit's public address. A cloud's NAT hides it from `network-get`."""
+        return self._public_address
+
+    @cached_property
+    def _public_address(self) -> str:
+        words = ["unit-get", "public-address"]
+        done = subprocess.run(words, check=False, capture_output=True, text=True)
+        return done.stdout.strip() if done.returncode == 0 else ""
 
 
 def _ask() -> dict[UnitName, str]:

@@ -48,7 +48,7 @@ from etcd_charm.reconcile.relations.branches import show_revision
 from etcd_charm.reconcile.relations.client_answers import ClientAnswers
 from etcd_charm.reconcile.relations.monitoring import Monitoring
 from etcd_charm.reconcile.relations.publish import Publisher
-from etcd_charm.reconcile.resources import fetch_resource
+from etcd_charm.reconcile.resources import fetch_attached
 from etcd_charm.workload.engines.interface import Prepared, Supplies, Workload
 
 logger = logging.getLogger(__name__)
@@ -113,6 +113,11 @@ class Reconciler:
         conditions = [one for report in reports if report for one in report.conditions]
         if timer := choose_wake(self._waits, conditions):
             self.wake(timer.reason, timer.after_s)
+
+    def forget_missing_resources(self) -> None:
+        """Ask Juju for every resource again: one may have been attached."""
+        if not self.find_neighbour():
+            self._workload.save_missing_resources({})
 
     def inherit(self, relation_id: int, peer: str) -> None:
         """Record what a departing peer has issued: Juju skips its last changes for a busy unit."""
@@ -435,6 +440,7 @@ class Reconciler:
         )
         view = None if stands_by else self._workload.look(own_url, others)
         same = {one.name: getattr(juju, one.name) for one in fields(ModelFacts)}
+        public = juju.addresses.public
         facts = Facts(
             **same,
             is_dying=juju.is_dying,
@@ -448,6 +454,7 @@ class Reconciler:
             users=juju.users,
             users_gone=juju.users_gone,
             applications_address=juju.addresses.applications,
+            public_address=public if public in engine.server_names else "",
             engine=engine,
             wanted=prepared.fingerprint if prepared else "",
             view=view,
@@ -467,9 +474,8 @@ class Reconciler:
 
     def _fetch_supplies(self, juju: JujuFacts) -> Supplies:
         """Return the attached programs of the engine."""
-        model, engine = self._charm.model, juju.settings.engine
-        found = {name: fetch_resource(model, name) for name in ENGINE_RESOURCES[engine]}
-        files = {name: path for name, path in found.items() if path is not None}
+        names = ENGINE_RESOURCES[juju.settings.engine]
+        files = fetch_attached(self._charm.model, self._workload, names, int(time.time()))
         return Supplies(
             self._charm.app.name,
             files,

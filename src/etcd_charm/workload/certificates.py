@@ -370,6 +370,11 @@ def read_common_name(certificate: str) -> str:
     return str(values[0].value) if values else ""
 
 
+def read_names(certificate: str) -> set[str]:
+    """Return the alternative names of a certificate, the first of a chain."""
+    return _read_names(x509.load_pem_x509_certificate(certificate.encode()))
+
+
 def read_signer(certificate: str) -> str:
     """Return the common name of who signed a certificate; empty if there is none."""
     issuer = x509.load_pem_x509_certificate(certificate.encode()).issuer

@@ -252,6 +252,7 @@ class LocalWorkload(Notes):
             ),
             expires_in_days=self._keys.read_days_left(dt.datetime.now(dt.timezone.utc)),
             has_related_certificate=bool(self._keys.read_related_authority()),
+            server_names=self._keys.read_server_names(),
             data=self._data.read_state(token, storage),
             started_with=memory.started_with,
             first_urls=memory.first_start.urls if memory.first_start else frozenset(),

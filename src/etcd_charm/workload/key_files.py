@@ -40,6 +40,7 @@ from etcd_charm.workload.certificates import (
     make_key,
     make_request,
     read_end,
+    read_names,
     read_request_mark,
 )
 from etcd_charm.workload.engines.etcd_certificates import Reader
@@ -219,6 +220,11 @@ class KeyFiles:
     def read_related_authority(self) -> str:
         """Return the related authority of the server certificate; empty for the charm's own."""
         return read_text(self._paths.server_authority)
+
+    def read_server_names(self) -> frozenset[str]:
+        """Return the addresses and host names in the server certificate."""
+        certificate = read_text(self._paths.tls / "server.crt")
+        return frozenset(read_names(certificate) if certificate else ())
 
     def _is_showable(self, wanted: Wanted, now: dt.datetime) -> bool:
         """Whether the server certificate on disk can be shown until a better one can."""

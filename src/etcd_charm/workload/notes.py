@@ -1,6 +1,6 @@
 """The part of the workload that only remembers things between hooks. See `Workload` for each method."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.facts import MemberId
@@ -30,6 +30,13 @@ class Notes(Workload):
 
     def save_issued(self, issued: str) -> None:
         self._memory.change(issued=issued)
+
+    def load_missing_resources(self) -> Mapping[str, int]:
+        return self._memory.load().missing_resources
+
+    def save_missing_resources(self, missing: Mapping[str, int]) -> None:
+        if missing != self.load_missing_resources():
+            self._memory.note(missing_resources=dict(missing))
 
     def load_flaws(self) -> tuple[Condition, ...]:
         flaws = self._memory.load().flaws

@@ -84,6 +84,7 @@ class FakeGoalState:
         """Databags of units that left the peer relation."""
         self.problem = ""
         """Why Juju cannot say which units there are."""
+        self.public_address = ""
 
     def read_units(self) -> dict[UnitName, str]:
         if self.problem:
@@ -92,6 +93,9 @@ class FakeGoalState:
 
     def read_leaver(self, relation_id: int, unit: UnitName) -> dict[str, str]:
         return self.leavers.get(unit, {})
+
+    def read_public_address(self) -> str:
+        return self.public_address
 
 
 @dataclasses.dataclass

@@ -176,6 +176,9 @@ class FakeEngine:
         self.engine = ""
         self.lacks = ""
         self.flaws: tuple[Condition, ...] = ()
+        self.missing_resources: dict[str, int] = {}
+        self.unsigned: set[str] = set()
+        """Addresses that a related authority has not put into the server certificate."""
         self.is_paused = False
         self.issued = ""
         self.outlived = ""
@@ -278,7 +281,9 @@ class FakeEngine:
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
         has_member = self.data in (DataState.OURS, DataState.FOREIGN, DataState.DIVERGED)
+        served = self.prepared[-1].addresses.served if self.prepared else ()
         return EngineFacts(
+            server_names=frozenset(served) - self.unsigned,
             is_running=self.is_running,
             is_paused=self.is_paused,
             disk=self.disk,
@@ -476,6 +481,12 @@ class FakeEngine:
 
     def save_issued(self, issued: str) -> None:
         self.issued = issued
+
+    def load_missing_resources(self) -> Mapping[str, int]:
+        return self.missing_resources
+
+    def save_missing_resources(self, missing: Mapping[str, int]) -> None:
+        self.missing_resources = dict(missing)
 
     def load_flaws(self) -> tuple[Condition, ...]:
         return self.flaws

@@ -297,7 +297,7 @@ def test_a_refusal_is_seen_on_both_sides_and_is_no_error(bench, version):
     state = relate(b, b.found(), app)
     assert "may sign others" in app.read_refusal(state)
     assert isinstance(state.app_status, testing.BlockedStatus)
-    assert state.app_status.message.startswith("app is refused: ")
+    assert state.app_status.message.startswith(f"app (relation {app.relation.id}) is refused: ")
     assert isinstance(state.unit_status, testing.ActiveStatus)
     assert b.engine.prepared[-1].client_certificates == ()
     assert "username" not in app.read(state)

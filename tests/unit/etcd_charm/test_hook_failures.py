@@ -84,6 +84,26 @@ def test_only_a_resource_that_is_not_found_is_absent(bench, monkeypatch, message
         assert b.engine.wakes[-1][0] == 10
 
 
+def test_juju_is_asked_for_a_missing_resource_only_when_it_may_have_come(bench, monkeypatch):
+    asked = []
+
+    def refuse(_, name):
+        asked.append(name)
+        raise ops.ModelError("ERROR could not download resource: resource#etcd/raftkv not found")
+
+    monkeypatch.setattr("ops.model.Resources.fetch", refuse)
+    b = bench()
+    on, state = b.context.on, b.found()
+    asked.clear()
+    state = b.wake(b.run(on.update_status(), state))
+    assert asked == []
+    b.engine.missing_resources["raftkv"] -= 3600
+    state = b.run(on.update_status(), state)
+    assert asked == ["raftkv"], "an agent that restarts may skip upgrade-charm"
+    b.run(on.upgrade_charm(), state)
+    assert asked == ["raftkv"] * 2
+
+
 def test_storage_that_is_still_being_made_is_not_there_yet(bench, monkeypatch):
     def refuse(*_):
         raise ops.ModelError('ERROR storage "data/0" not provisioned')

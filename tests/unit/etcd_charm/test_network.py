@@ -1,5 +1,9 @@
 """Addresses, ports and proxies: a member stays where it is, and others reach it directly."""
 
+import io
+import json
+import tarfile
+from dataclasses import replace
 from pathlib import Path
 
 import ops
@@ -7,18 +11,23 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.settings import Settings
+from etcd_charm.reconcile.goal_state import JujuGoalState
 from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
+from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.moves import FormerListeners
 from tests.unit.etcd_charm.conftest import peer_bag
-from tests.unit.etcd_charm.test_reconcile_hooks import change
-from tests.unit.etcd_charm.test_workload_files import authorities, make_wanted, paths
+from tests.unit.etcd_charm.test_actions import ARCHIVE, run_action
+from tests.unit.etcd_charm.test_client_relations import Requirer, relate
+from tests.unit.etcd_charm.test_reconcile_hooks import change, with_peers
+from tests.unit.etcd_charm.test_workload_files import NOW, authorities, make_wanted, paths
 
 __all__ = ["authorities", "paths"]
 
 OWN, FLOATING, OTHER = "10.0.0.1", "10.0.0.100", "10.0.0.2"
+PUBLIC, OTHER_PUBLIC = "203.0.113.1", "203.0.113.2"
 
 
 def networks(*addresses: str) -> set[testing.Network]:
@@ -59,6 +68,69 @@ def test_a_member_moves_with_its_binding(bench, monkeypatch, listed, followed):
     state = b.run(b.context.on.config_changed(), change(state, networks=networks(listed)))
     assert peer_bag(state)["db-ingress-address"] == followed
     assert peer_bag(state)["peer-url"] == f"https://{followed}:2380"
+
+
+def test_the_server_certificate_names_the_public_address(paths, authorities):
+    wanted, keys = make_wanted(authorities), KeyFiles(paths)
+    keys.write(replace(wanted, addresses=replace(wanted.addresses, public=PUBLIC)), NOW)
+    assert keys.read_server_names() >= {OWN, PUBLIC}
+
+
+@pytest.mark.parametrize(("script", "address"), [(f"echo {PUBLIC}", PUBLIC), ("exit 1", "")])
+def test_the_public_address_comes_from_unit_get(tmp_path, monkeypatch, script, address):
+    (tmp_path / "unit-get").write_text(f'#!/bin/sh\n[ "$1" = public-address ] && {script}\n')
+    (tmp_path / "unit-get").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert JujuGoalState().read_public_address() == address
+
+
+def found_behind_nat(bench, **options):
+    b = bench(**options)
+    b.goal_state.public_address = PUBLIC
+    return b, b.found(networks=networks(OWN))
+
+
+def test_each_consumer_gets_the_addresses_that_juju_chose_for_its_relation(bench):
+    b, state = found_behind_nat(bench, units={"etcd/0": "active", "etcd/1": "active"})
+    b.engine.cluster.found("etcd1", f"https://{OTHER}:2380")
+    relations = with_peers(state, {1: {"public-address": OTHER_PUBLIC}})
+    near, far = (
+        testing.Relation("db", local_unit_data={"ingress-address": one}) for one in (OWN, PUBLIC)
+    )
+    state = change(state, relations={*relations, near, far})
+    for _ in range(3):
+        state = b.wake(state)
+
+    def read(relation):
+        return state.get_relation(relation.id).local_unit_data["connection_string"]
+
+    assert read(near) == f"https://{OWN}:2379,https://{OTHER}:2379"
+    assert read(far) == f"https://{PUBLIC}:2379,https://{OTHER_PUBLIC}:2379"
+
+
+@pytest.mark.parametrize("is_signed", [True, False])
+def test_a_public_address_is_published_once_the_certificate_names_it(bench, is_signed):
+    b, state = found_behind_nat(bench)
+    b.engine.unsigned = set() if is_signed else {PUBLIC}
+    app = Requirer(1)
+    app.relation = replace(app.relation, local_unit_data={"ingress-address": PUBLIC})
+    provider = testing.Relation("certificates")
+    clients = replace(next(iter(networks(OWN))), binding_name="etcd-client")
+    relations = {*state.relations, provider}
+    state = relate(b, change(state, relations=relations, networks={*state.networks, clients}), app)
+    assert PUBLIC in json.loads(state.get_relation(provider.id).local_unit_data["sans"])
+    assert app.read(state)["endpoints"] == f"{PUBLIC if is_signed else OWN}:2379"
+    assert ("public-address" in peer_bag(state)) is is_signed
+
+
+def test_credentials_name_the_public_address_also_if_juju_fails_to(bench):
+    b, state = found_behind_nat(bench)
+    b.goal_state.public_address = ""
+    run_action(b, "generate-client-certificates", state)
+    with tarfile.open(fileobj=io.BytesIO(b.engine.private_files[ARCHIVE])) as archive:
+        readme = archive.extractfile("README.txt").read().decode()
+    assert f"ETCDCTL_ENDPOINTS=https://{OWN}:2379" in readme
+    assert f"after juju expose, set ETCDCTL_ENDPOINTS to https://{PUBLIC}:2379" in readme
 
 
 def opened(state: testing.State) -> set[int]:

@@ -4,7 +4,7 @@ Both are old interfaces with unit scope: every unit publishes the same content i
 because a consumer reads whichever it meets first. The form is in `lib/charms/etcd/v0`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from etcd_charm.cluster.facts import ClusterView, Facts, name_member
 
@@ -26,7 +26,20 @@ def list_application_urls(facts: Facts) -> tuple[str, ...]:
         return ()
     addresses = {name_member(peer.unit): peer.applications_address for peer in facts.peers}
     addresses[name_member(facts.unit)] = facts.applications_address
-    urls = {_move(url, addresses.get(name, "")) for name, url in _list_endpoints(facts.view)}
+    return _move_all(facts.view, addresses)
+
+
+def list_public_urls(facts: Facts) -> tuple[str, ...]:
+    """Return the client URLs of all voters, at their public addresses where they have one."""
+    if facts.view is None:
+        return ()
+    addresses = {name_member(peer.unit): peer.public_address for peer in facts.peers}
+    addresses[name_member(facts.unit)] = facts.public_address
+    return _move_all(facts.view, addresses)
+
+
+def _move_all(view: ClusterView, addresses: Mapping[str, str]) -> tuple[str, ...]:
+    urls = {_move(url, addresses.get(name, "")) for name, url in _list_endpoints(view)}
     return tuple(sorted(urls))
 
 

@@ -12,7 +12,7 @@ import ops
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Facts, Rotation
 from etcd_charm.cluster.interfaces.access import ALL_KEYS, ROOT, describe_roles, is_on, is_reserved
-from etcd_charm.cluster.interfaces.consumers import list_client_urls
+from etcd_charm.cluster.interfaces.consumers import list_client_urls, list_public_urls
 from etcd_charm.cluster.interfaces.rotation import (
     PHASES,
     PLANES,
@@ -63,13 +63,14 @@ README = """Client credentials of the etcd application {application}.
   export ETCDCTL_CERT=$(pwd)/client.crt
   export ETCDCTL_KEY=$(pwd)/client.key
   etcdctl member list
-
+{outside}
 For version 2 of the API the names are ETCDCTL_ENDPOINT, ETCDCTL_CA_FILE, ETCDCTL_CERT_FILE and
 ETCDCTL_KEY_FILE. curl takes --cacert ca.crt --cert client.crt --key client.key.
 The holder of client.key is user {name} of the cluster, with the role {role}.
 
 For the dashboard, import client.p12 into your browser. Its password is {password}
 """
+OUTSIDE = "\nFrom outside the model, after juju expose, set ETCDCTL_ENDPOINTS to {}\n"
 ROLES_UNKNOWN = (
     "these are the roles that the certificates were issued with, and may be outdated: {}"
 )
@@ -119,11 +120,13 @@ class CredentialActions:
         elif facts.view.standby is not None and juju.settings.has_auth:
             event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
         self._remember(leaf.certificate, role)
+        urls, public = list_client_urls(facts.view), list_public_urls(facts)
         files = _list_files(
             leaf,
             wanted.server_bundle,
             application=self.context.charm.app.name,
-            endpoints=",".join(list_client_urls(facts.view)),
+            endpoints=",".join(urls),
+            outside=OUTSIDE.format(",".join(public)) if public != urls else "",
             name=name,
             role=role,
         )

@@ -70,6 +70,8 @@ CLIENT_SECRETS_KEPT: Final = "client-secrets-kept"
 ADDRESS: Final = "db-ingress-address"
 APPLICATIONS: Final = "applications-address"
 """Where applications on `etcd-client` reach this unit, if that is another address."""
+PUBLIC: Final = "public-address"
+"""Where clients outside the model reach this unit, once its certificate names that address."""
 PEER_URL: Final = "peer-url"
 CLIENT_URL: Final = "client-url"
 MEMBER_ID: Final = "member-id"
@@ -327,6 +329,7 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         server_authorities=bag.get(SERVER_AUTHORITIES, ""),
         server_trust=frozenset(bag.get(SERVER_TRUST, "").split()),
         applications_address=bag.get(APPLICATIONS, ""),
+        public_address=bag.get(PUBLIC, ""),
         client_trust=frozenset(bag.get(CLIENT_TRUST, "").split()),
         rebuild_step=bag.get(REBUILD_STEP, ""),
         rotation_step=bag.get(ROTATION_STEP, ""),

@@ -46,9 +46,11 @@ from etcd_charm.cluster.interfaces.consumers import (
     is_publishable,
     list_application_urls,
     list_client_urls,
+    list_public_urls,
 )
 from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.cluster.steps import Waiting, WokenBy
+from etcd_charm.reconcile.addresses import is_reached_publicly
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.client_requests import ENDPOINT
@@ -77,7 +79,7 @@ class ClientAnswers:
         if not self._charm.unit.is_leader():
             return ()
         return tuple(
-            ClientRefusal(relation.app.name, refusal)
+            ClientRefusal(relation.app.name, refusal, relation.id)
             for relation in list_relations(self._charm.model, ENDPOINT)
             for refusal in decode_refusals(relation.data[self._charm.app])
         )
@@ -198,7 +200,8 @@ class ClientAnswers:
         facts: Facts,
     ) -> Answer:
         assert facts.view is not None, "asked before"
-        urls = list_application_urls(facts)
+        is_public = is_reached_publicly(relation, self._charm.unit, juju.addresses)
+        urls = list_public_urls(facts) if is_public else list_application_urls(facts)
         is_new = is_version_1(relation.data[relation.app])
         secrets = credentials.keep_client_secrets(
             self._charm,

@@ -22,6 +22,7 @@ from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import AppWrites, Plan
 from etcd_charm.cluster.timing import decide_shown
+from etcd_charm.reconcile.addresses import is_reached_publicly
 from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, JujuFacts
 from etcd_charm.reconcile.relations import bags, branches, credentials
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
@@ -137,6 +138,7 @@ class Publisher:
         content = {
             bags.ADDRESS: juju.addresses.client,
             bags.APPLICATIONS: juju.addresses.applications if _is_followed(facts) else "",
+            bags.PUBLIC: facts.public_address,
             bags.PEER_URL: juju.peer_url,
             bags.CLIENT_URL: facts.serving_url,
             bags.ROUND_TRIP: _number(decide_shown(facts, juju.round_trip_shown_ms)),
@@ -231,6 +233,8 @@ class Publisher:
             content: DbMessage | ProxyMessage
             if consumer.name == "db":
                 urls = ",".join(consumers.list_client_urls(view))
+                if is_reached_publicly(consumer, self._charm.unit, juju.addresses):
+                    urls = ",".join(consumers.list_public_urls(facts))
                 content = DbMessage(urls, view.version, pair.certificate, pair.key, ca)
             else:
                 pairs = ",".join(consumers.list_peer_pairs(view))

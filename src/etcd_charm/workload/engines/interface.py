@@ -47,11 +47,13 @@ class Addresses:
     """Where it was reached before it moved: members and clients follow one after another."""
     former_peers: tuple[str, ...] = ()
     """Where members reached it, which may be where clients still do."""
+    public: str = ""
+    """Where clients outside the model reach it, if that is another address."""
 
     @property
     def served(self) -> tuple[str, ...]:
         """All addresses at which somebody reaches it."""
-        return self.client, self.peer, self.applications, *self.former
+        return self.client, self.peer, self.applications, self.public, *self.former
 
 
 @frozen
@@ -565,6 +567,12 @@ class Workload(OptionsHere, Protocol):
 
     def save_issued(self, issued: str) -> None:
         """Remember client certificates that Juju forgets if their action is cut short."""
+
+    def load_missing_resources(self) -> Mapping[str, int]:
+        """Return the resources that were not attached, and when Juju last said so."""
+
+    def save_missing_resources(self, missing: Mapping[str, int]) -> None:
+        """Remember resources that are not attached."""
 
     def load_flaws(self) -> tuple[Condition, ...]:
         """Return what `save_flaws` was given last."""

@@ -102,6 +102,8 @@ class Memory:
     """Client certificates that were last issued here, as a databag holds them."""
     flaws: dict[str, str] = field(default_factory=dict)
     """What the last reconciliation could not do without the operator, by the name of its code."""
+    missing_resources: dict[str, int] = field(default_factory=dict)
+    """Resources that are not attached, and when Juju last said so."""
     paused: bool = False
     force_alone: bool = False
     """The next start makes this member the only one of its cluster."""
