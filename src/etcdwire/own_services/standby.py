@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from etcdwire.data_classes import changeable
-from etcdwire.messages import ResponseHeader
+from etcdwire.messages import KeyValue, ResponseHeader
 from etcdwire.protobuf import Message, of
 
 SERVICE: Final = b"/raftkv.Standby/"
@@ -89,10 +89,25 @@ class GrantsResponse(Message):
 
 
 @changeable
+class UsersRequest(Message):
+    """Ask for all users and roles, with their password hashes."""
+
+
+@changeable
+class UsersResponse(Message):
+    """``rows``: the users, roles and auth flags, as the backend stores them."""
+
+    header: ResponseHeader | None = of(1, "ResponseHeader")
+    rows: list[KeyValue] = of(2, "repeated KeyValue")
+
+
+@changeable
 class PromoteRequest(Message):
     """``force``: with what there is, without asking the primary."""
 
     force: bool = of(1, "bool")
+    dry_run: bool = of(2, "bool")
+    """Only rehearse. Earlier releases ignore this field and promote, so clients call ``Rehearse``."""
 
 
 @changeable
@@ -103,6 +118,8 @@ class PromoteResponse(Message):
     revision: int = of(2, "int64")
     pause_us: int = of(3, "int64")
     """How long neither cluster took writes; 0 if the primary was not asked."""
+    dry_run: bool = of(4, "bool")
+    """Nothing was changed, and ``pause_us`` is an estimate."""
 
 
 @changeable

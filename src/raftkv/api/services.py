@@ -196,6 +196,8 @@ UNARY: Final = (
            v3_standby.changes, "", _ROOT),
     _unary(ms.SERVICE + b"Grants", ms.GrantsRequest, ms.GrantsResponse,
            v3_standby.grants, "", _ROOT),
+    _unary(ms.SERVICE + b"Users", ms.UsersRequest, ms.UsersResponse,
+           v3_standby.users, "", _ROOT, _STATE),
     _unary(ms.SERVICE + b"Promote", ms.PromoteRequest, ms.PromoteResponse,
            v3_standby.promote, "/standby/promote", _ROOT),
     _unary(ms.SERVICE + b"Rehearse", ms.RehearseRequest, ms.RehearseResponse,

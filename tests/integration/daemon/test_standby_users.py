@@ -193,7 +193,7 @@ def test_a_standby_says_that_it_may_not_ask_for_users(engine: str, tmp_path: Pat
                 wait_for(lambda: "denied" not in str(client.status().errors), 20, "all is well")
 
 
-def test_a_standby_says_that_it_has_no_room_for_users_or_a_copy(tmp_path: Path) -> None:
+def test_a_standby_without_room_gets_users_and_says_that_no_copy_fits(tmp_path: Path) -> None:
     with (
         Cluster("raftkv", tmp_path) as primary,
         primary.client() as source,
@@ -207,19 +207,16 @@ def test_a_standby_says_that_it_has_no_room_for_users_or_a_copy(tmp_path: Path) 
         standby.members[0].stop()  # all is in its store
         standby.start_members()
         allocate(disk / "filler", free_bytes(disk) - (20 << 20))
-        before = count_downloads(primary)
         source.user_add("ann", "hers")
-        wait_told(client, "has no room for a snapshot")
-        source.compact(source.put("a", "1"))
-        wait_equal(client, source)
-        assert count_downloads(primary) == before + 1
-        assert not list(disk.glob("standby/m0/member/spool-*"))
+        wait_for(lambda: client.user_list() == ("ann",), 30, "users need no snapshot")
+        assert count_downloads(primary) == 1
         standby.kill()
         source.compact([source.put("a", "2") for _ in range(5)][-1])
         primary.kill()  # its feed has what is compacted
         primary.start_members()
         standby.start_members()
         wait_told(client, "has no room for a snapshot")
+        assert not list(disk.glob("standby/m0/member/spool-*"))
         (disk / "filler").unlink()
         wait_equal(client, source)
         assert client.user_list() == ("ann",)

@@ -184,6 +184,8 @@ class PrimaryClient(Client):
         world.happen(self.standby)
         if (world.is_etcd or self.standby is world.proxied) and path.startswith(SERVICE):
             raise RequestError(Code.UNIMPLEMENTED, "unknown service")
+        if world.is_early_raftkvd and path.endswith(b"/Users"):
+            raise RequestError(Code.UNIMPLEMENTED, "unknown method")
         rivalry = 0.2 if path.endswith((b"/Alarm", b"/HandOver")) else 0
         world.pause(rivalry)
         world.primary = next(world.answering, world.primary)
@@ -247,6 +249,8 @@ class PrimarySource(SocketlessSource):
 
     def save_snapshot(self, path: Path, is_over: Callable[[], bool]) -> None:
         """See ``World.read_users``."""
+        world = cast(PrimaryClient, self.client).world
+        assert world.is_etcd or world.proxied or world.is_early_raftkvd, "users cost a snapshot"
 
 
 class Standby:
@@ -404,6 +408,8 @@ class World:
         self.chance = random.Random(seed)
         self.now_s = 1000.0
         self.is_etcd = self.chance.random() < 0.5
+        self.is_early_raftkvd = seed % 3 == 0
+        """It reveals passwords only in snapshots."""
         self.primary = Cluster(1, self.chance)
         self.primary.is_old_etcd = self.is_etcd and seed % 2 == 0
         self.primary.versions = UPGRADES.get(seed % 16, {}) if self.is_etcd else {}

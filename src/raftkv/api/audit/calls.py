@@ -43,7 +43,7 @@ _READS: Final = frozenset(
         ("etcdserverpb.Auth", ("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList")),
         ("v3electionpb.Election", ("Leader", "Observe")),
         ("raftkv.Usage", ("Audit", "Keys", "Requests", "Samples", "Times")),
-        ("raftkv.Standby", ("StandbyStatus", "Changes", "Grants", "Rehearse")),
+        ("raftkv.Standby", ("StandbyStatus", "Changes", "Grants", "Users", "Rehearse")),
     )
     for name in names
 )

@@ -21,7 +21,7 @@ from etcdwire.errors import (
     Code,
     RequestError,
 )
-from etcdwire.messages import ResponseHeader
+from etcdwire.messages import KeyValue, ResponseHeader
 from etcdwire.own_services.standby import (
     LEADER_ONLY,
     ChangesRequest,
@@ -38,6 +38,8 @@ from etcdwire.own_services.standby import (
     RetireResponse,
     StandbyStatusRequest,
     StandbyStatusResponse,
+    UsersRequest,
+    UsersResponse,
 )
 from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
@@ -59,6 +61,10 @@ GATHER_S: Final = 0.05
 GATHERS_MAX: Final = 20
 NOT_HERE: Final = RequestError(Code.FAILED_PRECONDITION, LEADER_ONLY)
 
+FORCED_DRY_RUN: Final = RequestError(
+    Code.INVALID_ARGUMENT,
+    "raftkv: set either dry_run or force: a forced promotion checks nothing, so it has no dry run",
+)
 OVERTAKEN: Final = RequestError(Code.ABORTED, "raftkv: another standby is taking over")
 LEASE_ENDING: Final = RequestError(
     Code.FAILED_PRECONDITION,
@@ -202,12 +208,23 @@ def grants(host: Host, call: Call, data: bytes) -> None:
     call.ok(encode(GrantsResponse(_header(host), seconds)))
 
 
+def users(host: Host, call: Call, data: bytes) -> None:
+    """All users and roles. This saves a standby the download of a snapshot."""
+    decode_request(UsersRequest, data)
+    rows = [KeyValue(key, value=row) for key, row in host.machine.auth.rows()]
+    call.ok(encode(UsersResponse(_header(host), rows)))
+
+
 def promote(host: Host, call: Call, data: bytes) -> None:
     """Let this standby take writes, after its primary has stopped, or at once."""
+    request = decode_request(PromoteRequest, data)
+    if request.force and request.dry_run:
+        raise FORCED_DRY_RUN.copy()
 
     def answer(_: bytes, pause_s: float = 0) -> None:
-        revision = host.machine.standby.promoted_at
-        call.ok(encode(PromoteResponse(_header(host), revision, int(pause_s * 1e6))))
+        revision = 0 if request.dry_run else host.machine.standby.promoted_at
+        pause_us = int(pause_s * 1e6)
+        call.ok(encode(PromoteResponse(_header(host), revision, pause_us, request.dry_run)))
 
     def switched(result: ApiError | float) -> None:
         if isinstance(result, ApiError):
@@ -215,11 +232,12 @@ def promote(host: Host, call: Call, data: bytes) -> None:
         else:
             answer(b"", result)
 
-    if decode_request(PromoteRequest, data).force:
+    if request.force:
         command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
         _propose(host, AlteredCall(call, answer), command)
     else:
-        confirm_rights(host, call, partial(host.switch_over, switched))
+        switch = partial(host.switch_over, switched, is_rehearsal=request.dry_run)
+        confirm_rights(host, call, switch)
 
 
 def rehearse(host: Host, call: Call, data: bytes) -> None:

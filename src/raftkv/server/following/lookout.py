@@ -53,6 +53,7 @@ from raftkv.server.following.users import (
     has_changed,
     needs_snapshot_for_passwords,
     read_users,
+    request_users,
 )
 from raftkv.server.settings.following import FollowSettings
 
@@ -306,8 +307,11 @@ class Lookout(threading.Thread):
         # The doubt ends first: a break that comes meanwhile raises it again.
         is_doubted, progress.are_users_doubted = progress.are_users_doubted, False
         try:
-            if has_changed(self.source.client, here.auth, is_doubted=is_doubted):
+            is_changed = has_changed(self.source.client, here.auth, is_doubted=is_doubted)
+            users = request_users(self.source.client) if is_changed or is_doubted else None
+            if users is None and is_changed:
                 users = self._fetch_users(here)
+            if users and {row.key: row.value for row in users} != dict(here.auth.rows()):
                 command = StandbyCommand(StandbyOp.ROWS, here.number, users=users)
                 self._bring(here, command, is_whole=is_whole)
         except Exception:

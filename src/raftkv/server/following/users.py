@@ -1,4 +1,4 @@
-"""Users and roles of the primary. Password hashes stand in its snapshots only."""
+"""Users and roles of the primary. An etcd reveals password hashes only in its snapshots."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 from etcdwire import messages as m
 from etcdwire.errors import AUTH_FAILED, AUTH_NOT_ENABLED, Code
 from etcdwire.messages_auth import AuthenticateRequest, AuthenticateResponse
+from etcdwire.own_services.standby import SERVICE, UsersRequest, UsersResponse
 from etcdwire.protobuf import DecodeError
 from kvclient import Client, RequestError
 from kvclient.archive.phases import read_status
@@ -20,6 +21,16 @@ from raftkv.snapshot.source import database_bytes
 
 _KINDS = {"read": 0, "write": 1, "readwrite": 2}
 _AUTHENTICATE = b"/etcdserverpb.Auth/Authenticate"
+
+
+def request_users(client: Client) -> list[m.KeyValue] | None:
+    """Return the rows of all users and roles; None from an etcd or an earlier raftkvd."""
+    try:
+        return client.call(SERVICE + b"Users", UsersRequest(), UsersResponse).rows
+    except RequestError as error:
+        if error.code != Code.UNIMPLEMENTED:
+            raise
+        return None
 
 
 def count_changes(client: Client) -> tuple[int, bool] | None:

@@ -28,7 +28,7 @@ ROOT_ONLY = {
     "UserChangePassword", "UserGrantRole", "UserRevokeRole", "RoleAdd", "RoleList", "RoleDelete",
     "RoleGrantPermission", "RoleRevokePermission", "Hash", "HashKV", "Defragment",
     "Requests", "Samples", "Promote",
-    "HandOver", "Retire", "Changes", "Grants", "Rehearse", "Audit",
+    "HandOver", "Retire", "Changes", "Grants", "Users", "Rehearse", "Audit",
 }  # fmt: skip
 ANY_USER = {"MemberList", "Alarm", "Range", "Put", "DeleteRange", "Txn", "Compact", "UserGet",
             "RoleGet", "LeaseGrant", "LeaseRevoke", "LeaseTimeToLive", "LeaseLeases",

@@ -133,6 +133,22 @@ def test_no_promotion_begins_beside_the_threads_of_a_former_lead() -> None:
     assert sm.LEADER_ONLY in str(heard[0])
 
 
+def test_a_promotion_request_with_dry_run_never_promotes() -> None:
+    host, rehearsals = Host(), []
+    host.machine.standby.phase = Phase.FOLLOWING
+
+    def switch_over(done: Any, *, is_rehearsal: bool = False) -> None:
+        rehearsals.append(is_rehearsal)
+        done(0.5)
+
+    cast(Any, host).switch_over = switch_over
+    answer = host.must("Promote", sm.PromoteRequest(dry_run=True), sm.PromoteResponse)
+    assert (answer.dry_run, answer.pause_us) == (True, 500_000)
+    error = host.call("Promote", sm.PromoteRequest(force=True, dry_run=True)).error
+    assert "either dry_run or force" in str(error)
+    assert (rehearsals, host.machine.standby.phase) == ([True], Phase.FOLLOWING)
+
+
 def test_of_two_standbys_that_take_over_at_once_one_is_refused() -> None:
     """Their commands may share an entry, and with it the number of the handing over."""
     host = Host()
