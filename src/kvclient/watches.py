@@ -283,10 +283,13 @@ class Watch:
             return self.cursor.can_begin_there(error, self._client.status(error.endpoint).version)
         return False
 
+    def _dial(self, limit_s: float) -> Connection:
+        return self._client.dial(limit_s)
+
     def _stream(self) -> Iterator[m.WatchResponse | None]:
         self._metadata = self._client.metadata(self.until_s - time.monotonic())
         limit_s = max(min(self._client.share_s, self.until_s - time.monotonic()), 0.001)
-        connection = self._client.dial(limit_s)
+        connection = self._dial(limit_s)
         try:
             self.cursor.move_to(connection.endpoint)
             self._stream_id, stream = connection.open(

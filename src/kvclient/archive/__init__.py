@@ -1,6 +1,7 @@
 """Every change of a cluster, kept in segments: collected, stored in a folder, and read again.
 
-It works with etcd, by a watch, and with raftkvd, which has a cheaper way (``kvclient.archive.changes``).
+It works with etcd and with raftkvd. Standbys share the change feed (``feed``) and the comparison of
+histories (``histories``).
 """
 
 from kvclient.archive.errors import ArchiveError

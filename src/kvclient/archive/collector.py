@@ -15,6 +15,7 @@ from etcdwire.changes.rows import Row, revision_of
 from etcdwire.changes.segments import SegmentBuilder, add_leases, make_link, name_segment
 from etcdwire.data_classes import changeable
 from kvclient.archive.errors import ArchiveError, DivergedError
+from kvclient.archive.histories import Evidence, compare_histories
 
 AGE_S: Final = 10.0
 """How old a change may be before it is in the archive."""
@@ -87,7 +88,8 @@ class Collector:
         """
         self.demand_cluster(cluster_id)
         self.cluster_id = cluster_id
-        if look.revision < self.next_revision - 1:
+        archived = Evidence(revision=self.next_revision - 1)
+        if compare_histories(archived, Evidence(revision=look.revision)).is_forked:
             raise DivergedError(
                 f"the cluster is at revision {look.revision}, and the archive at "
                 f"{self.next_revision - 1}: {REMEDY}"
@@ -105,7 +107,7 @@ class Collector:
         Raises:
             ArchiveError: it does.
         """
-        if self.cluster_id and cluster_id != self.cluster_id:
+        if compare_histories(Evidence(self.cluster_id or None), Evidence(cluster_id)).is_forked:
             raise ArchiveError(
                 f"the archive is of cluster {self.cluster_id:x}, and {cluster_id:x} answers: "
                 "use another folder for this one"

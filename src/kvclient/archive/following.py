@@ -1,4 +1,4 @@
-"""The archiver: a watch over all keys that writes segments."""
+"""The archiver: it reads the change feed and writes segments."""
 
 from __future__ import annotations
 
@@ -7,17 +7,16 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 from etcdwire import messages as m
-from etcdwire.changes.events import read_rows
-from etcdwire.changes.rows import Row, change_of, lease_of, revision_of, rows_of
+from etcdwire.changes.rows import Row, TooManyChangesError, revision_of
 from etcdwire.errors import COMPACTED
-from etcdwire.protobuf import decode, encode
-from kvclient.archive.changes import pull_changes
 from kvclient.archive.collector import REMEDY, Collector, Look
 from kvclient.archive.errors import ArchiveError, DivergedError, is_passing
+from kvclient.archive.feed import ALL_KEYS, Batch, ChangeFeed, FeedCursor
+from kvclient.archive.histories import split_overlap
 from kvclient.archive.phases import read_grants, read_part
 from kvclient.archive.proxies import (
     BeyondQuotaError,
@@ -29,13 +28,11 @@ from kvclient.archive.proxies import (
 from kvclient.archive.sparing import Due, is_lagging, spare_leader
 from kvclient.archive.tally import Tally
 from kvclient.client import Client
-from kvclient.connections.connection import Connection
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.following import where_now
 from kvclient.methods.versions import may_withhold_deletions
-from kvclient.watches import NEEDS_LEADER, CompactedError, Cursor, Watch
+from kvclient.watches import CompactedError
 
-ALL_KEYS: Final = b"\0"
 ANSWERS_MAX: Final = 64
 """Waiting to be taken; then the watch is not read until there is room, and the cluster waits."""
 ANSWER_BYTES: Final = 1 << 20
@@ -57,9 +54,6 @@ NAMESPACE: Final = (
 STALLED: Final = (
     "No changes come through the proxy: watching anew. Name the members in --endpoints if you can"
 )
-_RANGE: Final = b"/etcdserverpb.KV/Range"
-Batch = tuple[list[Row], set[int]]
-"""Whole revisions, and the leases that they name; none is a sign of life."""
 Answer = tuple[Batch, float, int] | Exception
 """With the time when it came: who takes it may be busy with a segment."""
 
@@ -108,98 +102,42 @@ def look_at_any(client: Client) -> tuple[int, Look, RequestError | None]:
         return part.header.cluster_id, look, error
 
 
-class RowCursor(Cursor):
-    """Keeps what it took as rows, and compares the revision before the next one, which comes again:
-    it shows whether the cluster still has the history that was archived.
-    """
-
-    taken: Batch = ([], set())
-    """What the last answer had."""
-    _is_new_stream = False
+class RowCursor(FeedCursor):
+    """The archiver's position. It refuses another history, and drops the repeated revision."""
 
     def __init__(self, collector: Collector) -> None:
-        super().__init__(ALL_KEYS, ALL_KEYS, collector.next_revision)
+        super().__init__(collector.next_revision - 1)
         self._newest = collector.newest
         self.demand_cluster = collector.demand_cluster
 
-    def request(self) -> bytes:
-        """The message that opens the watch, each time at whoever has one of the addresses now."""
-        self._is_new_stream = True
-        return super().request()
-
-    def can_begin_there(self, error: CompactedError, version: str) -> bool:  # noqa: ARG002 - see ``Cursor``
-        """Never: whatever its version, a server may have that revision from an older etcd, as a standby
-        does, and so without its deletions.
-        """
-        return False
+    def see_cluster(self, cluster_id: int) -> None:
+        """Raise ``ArchiveError`` for another cluster."""
+        if cluster_id:
+            self.demand_cluster(cluster_id)
+        super().see_cluster(cluster_id)
 
     def take(self, body: bytes, endpoint: str = "") -> m.WatchResponse | None:
-        """One message of the stream; an answer stands for ``taken``.
-
-        Raises:
-            DivergedError: the cluster has another history.
-            ArchiveError: it is another cluster.
-        """
-        if self._is_new_stream:
-            header = decode(m.WatchResponse, body).header
-            # etcd's gRPC proxy may name no cluster at first.
-            if header is not None and header.cluster_id:
-                self.demand_cluster(header.cluster_id)
-                self._is_new_stream = False
-        found = None if self._fragments else read_rows(body)
-        if found is not None:
-            return m.WatchResponse() if self.take_rows(*found) else None
-        answer = self._take_unusual(body, endpoint)
-        events = answer.events if answer else []
-        leases = {event.kv.lease for event in events if event.kv and event.kv.lease}
+        """See ``FeedCursor.take``."""
         try:
-            rows = list(rows_of(events))
-        except ValueError as error:
+            return super().take(body, endpoint)
+        except TooManyChangesError as error:
             raise ArchiveError(f"{error}; then run the command again") from None
-        if not self.take_rows(rows, leases):
-            self.taken = [], set()
-        return answer
 
     def take_rows(self, rows: list[Row], leases: set[int]) -> bool:
-        """Take whole revisions; whether any of them is new.
+        """Take whole revisions, and return whether any of them is new.
 
         Raises:
             DivergedError: the cluster has another history.
             CompactedError: the next one had only deletions, which were withheld (see ``tally``).
         """
-        if rows and revision_of(rows[0]) < self.next_revision:
-            self._compare(rows)
-            rows = [row for row in rows if revision_of(row) >= self.next_revision]
-        if not rows:
-            return False
-        if revision_of(rows[0]) == self.next_revision + 1:
+        verdict, rows = split_overlap(self.next_revision - 1, self._newest, rows)
+        if verdict.is_forked:
+            raise DivergedError(f"the cluster {verdict.reason} than the archive: {REMEDY}")
+        if rows and revision_of(rows[0]) == self.next_revision + 1:
             refusal = m.WatchResponse(canceled=True, compact_revision=self.next_revision)
             raise CompactedError(COMPACTED.code, COMPACTED.message, refusal, self.endpoint)
-        self.next_revision = revision_of(rows[-1]) + 1
-        self.taken, self._newest = (rows, leases), rows
-        return True
-
-    def reach(self, revision: int) -> None:
-        """Only what was taken counts."""
-
-    def _take_unusual(self, body: bytes, endpoint: str) -> m.WatchResponse | None:
-        """Put fragments together, with the revision that comes again; nothing is taken yet."""
-        next_revision = self.next_revision
-        self.next_revision -= 1
-        try:
-            return super().take(body, endpoint)
-        finally:
-            self.next_revision = next_revision
-
-    def _compare(self, rows: list[Row]) -> None:
-        """Compare what was taken before with what the cluster has there now."""
-        last = self.next_revision - 1
-        newest = {change_of(row) for row in self._newest if revision_of(row) == last}
-        again = (change_of(row) for row in rows if revision_of(row) == last)
-        if newest and not newest.issuperset(again):
-            raise DivergedError(
-                f"the cluster has another revision {last} than the archive: {REMEDY}"
-            )
+        self._newest = rows or self._newest
+        return super().take_rows(rows, leases)
 
 
 class _CheckedCursor(RowCursor):
@@ -366,18 +304,16 @@ class Following:
         return PAUSE_S if due_s is None else min(due_s - time.monotonic(), PAUSE_S)
 
     def _follow(self) -> None:
-        """Take changes from one watch until it ends, its member lags, or its proxy has lost it."""
+        """Take changes from one feed until it ends, its member lags, or its proxy has lost it."""
         self._look()
         spare_leader(self._client, self._due.revision)
         with contextlib.suppress(KvClientError):  # the watch hears of that
             if self._tally is None and may_withhold_deletions(self._client):
                 self._tally = Tally(self._client, self._collector.next_revision - 1)
         answers = Backlog()
-        watch = Watch(self._client, ALL_KEYS, ALL_KEYS)
-        watch.cursor = cursor = _CheckedCursor(self._collector, self._client)
-        ended = threading.Event()
-        arguments = (self._client, watch, cursor, answers, ended)
-        threading.Thread(target=_read, args=arguments, daemon=True).start()
+        cursor = _CheckedCursor(self._collector, self._client)
+        feed, ended = ChangeFeed(self._client, cursor), threading.Event()
+        threading.Thread(target=_read, args=(feed, answers, ended), daemon=True).start()
         try:
             while not self._is_over.is_set():
                 if time.monotonic() - self._looked_s >= LOOK_S:
@@ -386,7 +322,7 @@ class Following:
                     ):
                         return
                     if not cursor.is_proxied:  # etcd's would log an error for each request
-                        watch.request_progress()
+                        feed.request_progress()
                     elif self._stall.note(
                         time.monotonic(),
                         cursor.next_revision - 1,
@@ -398,7 +334,7 @@ class Following:
                 self._take(answers)
         finally:
             ended.set()
-            watch.close()
+            feed.close()
 
     def _take(self, answers: Backlog) -> None:
         if self._measure_wait() <= 0:
@@ -451,89 +387,17 @@ class Following:
             self._note_kept()
 
 
-def _read(
-    client: Client,
-    watch: Watch,
-    cursor: RowCursor,
-    answers: Backlog,
-    ended: threading.Event,
-) -> None:
+def _read(feed: ChangeFeed, answers: Backlog, ended: threading.Event) -> None:
     """Pass on changes, and why there are no more."""
-
-    def pass_on(batch: Batch) -> None:
-        put((batch, time.monotonic(), int(time.time())))
 
     def put(answer: Answer) -> None:
         while not ended.is_set():
-            try:
+            with contextlib.suppress(queue.Full):
                 answers.put(answer, timeout=PAUSE_S)
-            except queue.Full:
-                continue
-            return
-
-    def pull() -> None:
-        # etcd, a user without the right, a login that has ended, or a compaction
-        with contextlib.suppress(RequestError):
-            for batch in _pull(client, cursor, ended):
-                pass_on(batch)
+                return
 
     try:
-        pull()
-        if ended.is_set():
-            return
-        try:
-            for _ in watch.answers():
-                pass_on(cursor.taken)
-                if ended.is_set():
-                    return
-        except RequestError as error:
-            if not isinstance(error, CompactedError):
-                pull()  # a cluster that retires ends watches, also those that are behind
-            raise
+        for _ in feed.answers():
+            put((feed.cursor.taken, time.monotonic(), int(time.time())))
     except Exception as error:  # noqa: BLE001 - who takes the changes must not wait for ever
         put(error)
-
-
-def _pull(client: Client, cursor: RowCursor, ended: threading.Event) -> Iterator[Batch]:
-    """What raftkvd passes on, over one connection after the other.
-
-    A member that no quorum confirms may have missed a copy, and then has another history. It is read
-    only when no endpoint does better: it may have the last changes of a cluster that is lost.
-    """
-    failures_count = 0
-
-    def dial() -> Connection:
-        connection = client.dial()
-        if failures_count <= len(client.endpoints):
-            _await_quorum(client, connection)
-        cursor.endpoint = connection.endpoint
-        return connection
-
-    while not ended.is_set():
-        try:
-            for cluster_id, rows in pull_changes(client, cursor.next_revision - 1, dial):
-                cursor.demand_cluster(cluster_id)
-                failures_count = 0
-                leases = {lease for row in rows if (lease := lease_of(row[1]))}
-                yield cursor.taken if cursor.take_rows(rows, leases) else ([], set())
-                if ended.is_set():
-                    return
-        except Unavailable:
-            failures_count += 1
-            client.next_endpoint()
-            ended.wait(PAUSE_S)
-
-
-def _await_quorum(client: Client, connection: Connection) -> None:
-    """Let the member catch up, or close the connection. A cluster that has retired refuses afterwards.
-
-    Raises:
-        Unavailable: it has not.
-    """
-    request = encode(where_now(ALL_KEYS))
-    try:
-        with contextlib.suppress(RequestError):
-            connection.unary(_RANGE, request, client.share_s, (*client.metadata(), *NEEDS_LEADER))
-    except BaseException:
-        connection.close()
-        raise

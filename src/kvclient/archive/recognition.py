@@ -16,6 +16,7 @@ from etcdwire.changes.segments import SegmentError, decode_segment, name_segment
 from etcdwire.protobuf import decode
 from kvclient.archive.errors import is_passing
 from kvclient.archive.folder import list_spans, read_file
+from kvclient.archive.histories import Evidence, compare_histories
 from kvclient.errors import RequestError
 
 if TYPE_CHECKING:
@@ -81,6 +82,7 @@ def has_other_keys(
             if is_passing(error):
                 raise
             return False  # compacted, retired or not allowed: who reads on hears of that
-        if found != ([row] if row else []):
+        archived = Evidence(revision=last, content=[row] if row else [])
+        if compare_histories(archived, Evidence(content=found)).is_forked:
             return True
     return False
