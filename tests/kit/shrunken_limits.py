@@ -18,6 +18,7 @@ PACKAGES = (
     "raftkv.lease",
     "raftkv.log",
     "raftkv.replica",
+    "raftkv.replication",
     "raftkv.server",
     "raftkv.server.disks",
     "raftkv.store",

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.cluster_view import OWN_WORDS
-from raftkv.server.following.former_data import PREFIX
+from raftkv.replication.former_data import PREFIX
 
 SOURCE = Path(__file__).resolve().parents[2] / "src"
 

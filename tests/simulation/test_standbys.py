@@ -16,6 +16,7 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
+from kvclient.archive.feed import FeedCursor
 from kvclient.watches import CompactedError
 from raftkv.api.access import Caller
 from raftkv.api.v3.watch import WatchStream
@@ -30,9 +31,9 @@ from raftkv.replica.state.standby import (
     StandbyState,
     encode_standby,
 )
-from raftkv.server.following import course
-from raftkv.server.following.course import Copy, Course, NewCopyNeeded, Standing
-from raftkv.server.following.source import RowCursor
+from raftkv.replication import session
+from raftkv.replication.full_copy import Copy, NewCopyNeeded
+from raftkv.replication.session import ReplicaPosition, ReplicationSession
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.hashes import KeyValueHash
 from tests.kit.one_member import OneMember, new_machine
@@ -136,11 +137,11 @@ class Primary:
 
 
 class Reader:
-    """What ``follower`` does, one step at a time: the standby's present leader."""
+    """What ``replicator`` does, one step at a time: the standby's present leader."""
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.course: Course | None = None
+        self.session: ReplicationSession | None = None
         self.sent: list[bytes] = []
         """Commands under way."""
         self.is_lost = False
@@ -151,29 +152,29 @@ class Reader:
 
     def connect(self) -> None:
         world, primary = self.world, self.world.primary
-        self.course, self.is_lost = None, False
+        self.session, self.is_lost = None, False
         if self.sent:
             return  # the thread waits for them, or for their loss
         kv, state = world.machine.kv, world.machine.standby
         is_whole = state.phase == Phase.FOLLOWING and kv.revision > kv.compact_revision
         rows = list(kv.history(kv.revision)) if is_whole else []
-        standing = Standing(decode(StandbyState, encode(state)), kv.revision, rows)
+        position = ReplicaPosition(decode(StandbyState, encode(state)), kv.revision, rows)
         revision = primary.reference.machine.kv.revision
         header = m.ResponseHeader(primary.cluster_id, revision=revision)
         try:
-            made = Course(standing, header)
+            made = ReplicationSession(position, header)
         except NewCopyNeeded:
             self.copy()
             return
-        self.course = made
+        self.session = made
         if not self.has_backlog or self.epoch != len(primary.histories):
-            self.open(made.start_revision, primary.chance.choice(primary.members))
+            self.open(made.revision, primary.chance.choice(primary.members))
         self.has_backlog = False
 
     def open(self, start_revision: int, host: OneMember) -> None:
         self.epoch = len(self.world.primary.histories)
         self.stream = SlowStream()
-        self.cursor = RowCursor(*EVERYTHING, start_revision, is_exact=True)
+        self.cursor = FeedCursor(start_revision)
         self.host = host
         self.watch = WatchStream(self.host, self.stream, Caller())  # type: ignore[arg-type]
         self.watch.receive(self.cursor.request())
@@ -202,18 +203,17 @@ class Reader:
 
     def read(self) -> None:
         """Take what came, if the connection stands."""
-        made = self.course
+        made = self.session
         if made is None or self.is_lost or self.epoch != len(self.world.primary.histories):
             self.connect()
             return
         bodies, self.stream.waiting = self.stream.waiting, []
         try:
             for body in bodies:
-                found = self.cursor.take_rows(body, "")
-                if found is not None:
-                    self.sent += made.take(*found)
+                if self.cursor.take(body) is not None:
+                    self.sent += made.take(self.cursor.cluster_id, self.cursor.taken[0])
         except (CompactedError, NewCopyNeeded):
-            self.course = None
+            self.session = None
             if not self.sent:
                 self.copy()
 
@@ -344,7 +344,7 @@ def forget_what_rows_follow_on(command: StandbyCommand) -> None:
     command.after = 0
 
 
-def split_anywhere(rows: list[course.Row]) -> list[list[course.Row]]:
+def split_anywhere(rows: list[session.Row]) -> list[list[session.Row]]:
     return [[row] for row in rows]
 
 
@@ -362,25 +362,23 @@ def test_a_lost_command_that_nobody_misses_is_found() -> None:
 
 
 def test_halves_of_revisions_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(course, "split_revisions", split_anywhere)
+    monkeypatch.setattr(session, "split_revisions", split_anywhere)
     assert is_found()
 
 
 def test_a_watch_that_begins_behind_what_is_here_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Deletions of the compacted revision are missed."""
-    monkeypatch.setattr(Course, "start_revision", property(lambda made: made.revision + 1))
+    begin = FeedCursor.__init__
+    monkeypatch.setattr(FeedCursor, "__init__", lambda made, revision: begin(made, revision + 1))
     assert is_found()
 
 
 def test_going_on_after_a_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    def trust(self: Course, standing: Standing, _: m.ResponseHeader) -> None:
-        if standing.state.phase != Phase.FOLLOWING:
+    def trust(self: ReplicationSession, position: ReplicaPosition, _: m.ResponseHeader) -> None:
+        if position.state.phase != Phase.FOLLOWING:
             raise NewCopyNeeded
-        self._number = standing.state.number
-        self._endpoints = ""
-        self._source_id = standing.state.source_id
-        self._last_rows = frozenset()
-        self.revision = standing.revision
+        self._state, self._endpoints, self._last_rows = position.state, "", ()
+        self.revision = position.revision
 
-    monkeypatch.setattr(Course, "__init__", trust)
+    monkeypatch.setattr(ReplicationSession, "__init__", trust)
     assert is_found()

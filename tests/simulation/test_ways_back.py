@@ -37,8 +37,9 @@ from raftkv.replica.state.standby import (
     StandbyOp,
     encode_standby,
 )
+from raftkv.replication.full_copy import Copy
+from raftkv.replication.session import split_revisions
 from raftkv.server.disks.data_dir import StoreView, load_machine
-from raftkv.server.following.course import Copy, split_revisions
 from raftkv.snapshot import etcd_form
 from raftkv.snapshot.between_members import unpack_file
 from raftkv.snapshot.export import export_file

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from bisect import bisect_left, bisect_right
-from collections.abc import Hashable, Iterable, Sequence, Set
+from collections.abc import Hashable, Iterable, Sequence
 from typing import NamedTuple
 
 from etcdwire.changes.rows import Row, change_of, revision_of
@@ -33,7 +33,7 @@ class Evidence(NamedTuple):
     """The latest one. For a source, it must come from a linearizable read."""
     oldest: int | None = None
     """For a replica, the revision of its last compaction. For a source, one that it still serves."""
-    sample: Set[Hashable] | None = None
+    sample: set[Hashable] | None = None
     """Some changes or keys at the replica's revision. The source may have compacted a part of them."""
     content: object = None
     """Everything at the replica's revision, or its hash."""

@@ -7,7 +7,7 @@ of their own, which cost less than two closures.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from etcdwire import errors
 from etcdwire.data_classes import changeable
@@ -49,6 +49,37 @@ class OnReady:
 
     ready: Callable[[], None]
     rejected: Callable[[Rejected], None]
+
+
+class OwnWaiter:
+    """Waits for what the member itself proposed."""
+
+    def __init__(
+        self,
+        finished: Callable[[], None] | None = None,
+        note: Callable[[Any], None] = lambda _: None,
+    ) -> None:
+        self._finished = finished
+        self._note = note
+
+    def finish(self) -> None:
+        """Whatever became of it."""
+        finished, self._finished = self._finished, None
+        if finished is not None:
+            finished()
+
+    def applied(self, result: object) -> None:
+        """Done."""
+        self._note(result)
+        self.finish()
+
+    def ready(self) -> None:
+        """Done."""
+        self.finish()
+
+    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``ResultWaiter``
+        """Not done; tried again when still needed."""
+        self.finish()
 
 
 def as_error(fail: Callable[[ApiError], None]) -> Callable[[Rejected], None]:

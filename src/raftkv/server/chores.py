@@ -15,8 +15,8 @@ from raftkv.api.audit.calls import audit_expired
 from raftkv.api.calls import has_confirmed_history, when_current
 from raftkv.api.host import Host, list_reached
 from raftkv.api.v3.watch import WatchStream
+from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm, encode_compact, encode_expire
-from raftkv.replica.effects import Rejected
 from raftkv.replica.inputs import Input, ProposeMembership, Scrubbed
 from raftkv.replica.members.levels import SCRUBS
 from raftkv.replica.state.standby import Phase
@@ -299,34 +299,3 @@ class Chores:
                 _LOG.info("scrubbed the rows of revision %d", rows.revision)
         except RequestError:
             self._rows = None  # compacted meanwhile
-
-
-class OwnWaiter:
-    """Waits for what the member itself proposed."""
-
-    def __init__(
-        self,
-        finished: Callable[[], None] | None = None,
-        note: Callable[[Any], None] = lambda _: None,
-    ) -> None:
-        self._finished = finished
-        self._note = note
-
-    def finish(self) -> None:
-        """Whatever became of it."""
-        finished, self._finished = self._finished, None
-        if finished is not None:
-            finished()
-
-    def applied(self, result: object) -> None:
-        """Done."""
-        self._note(result)
-        self.finish()
-
-    def ready(self) -> None:
-        """Done."""
-        self.finish()
-
-    def rejected(self, rejection: Rejected) -> None:  # noqa: ARG002 - see ``waiters``
-        """Not done; tried again when still needed."""
-        self.finish()

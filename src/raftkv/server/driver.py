@@ -17,7 +17,7 @@ from typing import Final, Protocol
 from raftkv.api.admission import NORMAL, Verdict, Write, judge
 from raftkv.api.audit.calls import audit_expired
 from raftkv.api.host import Host
-from raftkv.api.waiters import ReadyWaiter, ResultWaiter
+from raftkv.api.waiters import OwnWaiter, ReadyWaiter, ResultWaiter
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.effects import Effects, InstallSnapshot, Persist, Rejected, Rejection
 from raftkv.replica.inputs import (
@@ -34,6 +34,7 @@ from raftkv.replica.inputs import (
 from raftkv.replica.leases import LeaseAsks, LeaseQuestion
 from raftkv.replica.state.standby import Phase
 from raftkv.replica.step import Replica
+from raftkv.replication.standby import Standby
 from raftkv.server.answers import (
     notify_answered,
     notify_applied,
@@ -43,11 +44,10 @@ from raftkv.server.answers import (
     notify_waiters_v2,
     notify_watchers,
 )
-from raftkv.server.chores import Chores, OwnWaiter, monotonic_ms
+from raftkv.server.chores import Chores, monotonic_ms
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.failures import notify_failed
-from raftkv.server.following.part import Following
 from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
 from raftkv.server.settings.config import Config
@@ -69,7 +69,7 @@ class DriverHost(Host, Protocol):
     store: MemberStore
     peers: Peers
     chores: Chores
-    following: Following
+    following: Standby
     outbox: Outbox
     stop: Callable[[str, int], None]
 

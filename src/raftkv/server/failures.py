@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.api.measures.figures import Figures
+from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.server.answers import notify_rejected
-from raftkv.server.chores import OwnWaiter
 
 _ANSWERS: Final = Rejection.INVALID_CHANGE, Rejection.TRANSFER_FAILED
 """Neither a write nor a read has failed. A learner's promotion is refused until it has caught up."""

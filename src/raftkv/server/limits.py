@@ -17,8 +17,3 @@ WHOLE_BYTES = 16 << 10
 """From here on whole answers to a worker wait for each other, and nothing else waits for them."""
 REPORTED_BYTES = 64 << 10
 """The member hears of what a worker's client has taken once it is this much."""
-COMMAND_BYTES = 256 << 10
-"""Of rows in a standby's command, if a revision has not more. Several commands are applied in one
-turn of the loop, which should not take longer than 20 ms or so."""
-COMMAND_ROWS = 250
-LEASES_PER_COMMAND = 5000

@@ -24,16 +24,16 @@ from raftkv.api.host import Limits, Logins, Recheckable
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import JwtLogins, SimpleLogins
 from raftkv.api.turns import Turns
+from raftkv.api.waiters import OwnWaiter
 from raftkv.auth.tokens import SimpleTokens
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import StandbyState
-from raftkv.server.chores import Chores, OwnWaiter, monotonic_ms
+from raftkv.server.chores import Chores, monotonic_ms
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.clock_note import ClockNote
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.driver import Driver
-from raftkv.server.following.part import Following
 from raftkv.server.new_replica import make_figures, make_replica
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThreads
@@ -42,6 +42,7 @@ from raftkv.server.process.steady_clock import ToldTime
 from raftkv.server.readiness import Readiness
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
+from raftkv.server.standby import make_standby
 from raftkv.server.successor import choose_successor
 from raftkv.store.range_cache import RangeCache
 from raftkv.values import (
@@ -118,7 +119,7 @@ class LocalMember:
         self.peers = Peers(self, replica, store, known_peers, peer_context)
         self.peer_trouble, self.progress = self.peers.trouble, replica.progress
         self.chores = Chores(self)
-        self.following = Following(self)
+        self.following = make_standby(self)
         self._tick_due, self._out_of_touch_at = 0.0, 0.0
         self.on_first_leader: Callable[[], None] = lambda: None
         self.readiness = Readiness(self)
@@ -261,7 +262,7 @@ class LocalMember:
 
     @property
     def is_swamped(self) -> bool:
-        """See ``following.proposals.LoopHost``."""
+        """See ``replication.proposals.LoopHost``."""
         return Mode.STALLED in self.store.stall
 
     @property

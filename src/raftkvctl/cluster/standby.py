@@ -16,7 +16,7 @@ from etcdwire.own_services import standby as m
 from etcdwire.protobuf import Message
 from kvclient import Client, KvClientError, RequestError, Unavailable
 from kvclient.methods.promotion import is_unanswered, is_unbegun, promote_standby
-from raftkv.server.following.calls import call_when_prepared
+from raftkv.replication.raftkvd_stop import call_when_prepared
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
 from raftkvctl.options import Options, UsageError, connect

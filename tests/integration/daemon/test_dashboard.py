@@ -14,7 +14,7 @@ import pytest
 
 from etcdwire import messages as m
 from kvclient import Client
-from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
+from raftkv.replication.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.daemon.test_faults import leader_of
 from tests.integration.daemon.test_standby import standby_command
 from tests.kit.browser import PROGRAM, Browser

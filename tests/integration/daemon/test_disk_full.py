@@ -16,8 +16,8 @@ import pytest
 from kvclient import Client, KvClientError, RequestError
 from kvclient.transactions import put
 from raftkv.replica.members.levels import STANDBYS
+from raftkv.replication.raftkvd_stop import announce
 from raftkv.server.disks.space import Space
-from raftkv.server.following.calls import announce
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import takes_writes, wait_equal
 from tests.kit.disks import FILE_SYSTEMS, small_disk

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvclient.archive.phases import read_part
-from raftkv.server.following.etcd_stop import list_stops
+from raftkv.replication.etcd_stop import list_stops
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import wait_told

@@ -16,8 +16,8 @@ from kvclient.archive.following import Following
 from kvclient.archive.phases import read_part
 from kvclient.watches import WATCH_PATH, Cursor
 from raftkv.replica.members.levels import STANDBYS
-from raftkv.server.following.source import Source
-from raftkv.server.settings.following import FollowSettings
+from raftkv.replication.settings import FollowSettings
+from raftkv.replication.source import Source
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_standby import (
     copies_of,
@@ -353,5 +353,5 @@ def test_changes_do_not_wait_for_a_stale_member_that_shares_its_host_name(
                 with suppress(Unavailable):  # the stale member may take all of the call's time
                     source.read_header()
                 pinned = source.pin(source.read_header())
-            with pinned.client, closing(pinned.watch(revision)) as changes:
+            with pinned.client, closing(pinned.changes(revision)) as changes:
                 assert next(changes)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.server.following.follower import NAMESPACE
+from raftkv.replication.replicator import NAMESPACE
 from tests.integration.daemon.test_standby import standby_command, wait_equal
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports

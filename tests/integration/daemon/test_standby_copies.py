@@ -1,26 +1,40 @@
-"""A primary that is lost while its snapshot is imported: the real follower, on a member in this process."""
+"""A primary that is lost while its snapshot is imported: the real replicator, on a member in this process."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.following.course import LargeRevisions
-from raftkv.server.following.follower import Follower
-from raftkv.server.following.room import Room
-from raftkv.server.following.status import Progress
-from raftkv.server.settings.following import FollowSettings
+from raftkv.replication.disk_space import DiskSpace
+from raftkv.replication.full_copy import LargeRevisions
+from raftkv.replication.replicator import Replicator
+from raftkv.replication.settings import FollowSettings
+from raftkv.replication.state import State
+from raftkv.replication.tasks import Replication, spawn
 from tests.kit.one_member import OneMember
 from tests.kit.servers import Cluster, free_ports
 from tests.kit.waiting import wait_for
 
 ASKED = 'grpc_server_started_total{grpc_method="Changes"[^}]*}'
+
+
+@contextmanager
+def replicating(host: Any, endpoints: Sequence[str], folder: Path) -> Iterator[Replication]:
+    replication, settings = Replication(State.begin(0)), FollowSettings(tuple(endpoints))
+    task = Replicator(host, settings, replication, folder / "spool", LargeRevisions(), DiskSpace)
+    thread = spawn("replicator", task.run)
+    try:
+        yield replication
+    finally:
+        replication.stop()
+        thread.join()
 
 
 class HeldImport(OneMember):
@@ -58,17 +72,9 @@ class Restarted(HeldImport):
 
 def test_a_leader_begins_no_copy_over_the_one_in_its_log(tmp_path: Path) -> None:
     """Its primary is lost, so there would be no other."""
-    host, progress = Restarted(), Progress(0)
-    settings = FollowSettings((f"http://127.0.0.1:{free_ports(1)[0]}",))
-    follower = Follower(
-        cast(Any, host), settings, tmp_path / "spool", progress, LargeRevisions(), ask_room=Room
-    )
-    follower.start()
-    try:
-        wait_for(lambda: progress.error, 60, "it misses its primary")
-    finally:
-        follower.stop()
-        follower.join()
+    host = Restarted()
+    with replicating(host, [f"http://127.0.0.1:{free_ports(1)[0]}"], tmp_path) as replication:
+        wait_for(lambda: replication.state.error, 60, "it misses its primary")
     assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 5)
 
 
@@ -92,21 +98,16 @@ def test_a_leader_keeps_the_copy_whose_end_is_only_in_its_log(tmp_path: Path) ->
     """Its primary has lost its data. That protects a whole copy, but not a part of one."""
     with Cluster("raftkv", tmp_path) as primary, primary.client() as source:
         source.put("anew", "1")
-        host, progress = NearlyFilled(source.status().cluster_id), Progress(0)
-        settings, spool = FollowSettings(tuple(primary.endpoints)), tmp_path / "spool"
-        follower = Follower(
-            cast(Any, host), settings, spool, progress, LargeRevisions(), ask_room=Room
-        )
-        follower.start()
-        try:
+        host = NearlyFilled(source.status().cluster_id)
+        with replicating(host, primary.endpoints, tmp_path) as replication:
             wait_for(
-                lambda: "what is here stays" in progress.error or host.machine.kv.revision == 2,
+                lambda: (
+                    "what is here stays" in replication.state.error
+                    or host.machine.kv.revision == 2
+                ),
                 60,
                 "it has decided",
             )
-        finally:
-            follower.stop()
-            follower.join()
     assert (host.machine.standby.phase, host.machine.kv.revision) == (Phase.FOLLOWING, 50)
 
 
@@ -117,26 +118,17 @@ def test_changes_that_were_read_meanwhile_are_kept(history: str, tmp_path: Path)
         revision = source.put("a", "1")
         if history == "compacted":
             source.compact(revision)
-        settings, member = FollowSettings(tuple(primary.endpoints)), primary.members[0]
-        follower = Follower(
-            cast(Any, host),
-            settings,
-            tmp_path / "spool",
-            Progress(0),
-            LargeRevisions(),
-            ask_room=Room,
-        )
-        follower.start()
-        try:
-            wait_for(host.has_begun.is_set, 60, "the snapshot is here")
-            last = source.put("a", "2")
-            asked = member.read_metric(ASKED)
-            wait_for(lambda: member.read_metric(ASKED) >= asked + 2, 60, "the change was read")
-            primary.kill()
-            host.may_go_on.set()
-            wait_for(lambda: host.machine.kv.revision == last, 20, "the change is applied")
-        finally:
-            follower.stop()
-            host.may_go_on.set()
-            primary.start_members()  # else a last call waits for its timeout
-            follower.join()
+        member = primary.members[0]
+        with replicating(host, primary.endpoints, tmp_path) as replication:
+            try:
+                wait_for(host.has_begun.is_set, 60, "the snapshot is here")
+                last = source.put("a", "2")
+                asked = member.read_metric(ASKED)
+                wait_for(lambda: member.read_metric(ASKED) >= asked + 2, 60, "the change was read")
+                primary.kill()
+                host.may_go_on.set()
+                wait_for(lambda: host.machine.kv.revision == last, 20, "the change is applied")
+            finally:
+                replication.stop()
+                host.may_go_on.set()
+                primary.start_members()  # else a last call waits for its timeout

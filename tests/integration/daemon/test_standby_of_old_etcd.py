@@ -14,7 +14,7 @@ import pytest
 
 from etcdwire import messages as m
 from kvclient.watches import WATCH_PATH
-from raftkv.server.following.comparison import COUNT_KEYS, READ_BYTES_MAX
+from raftkv.replication.verification import COUNT_KEYS
 from tests.integration.daemon.test_standby import (
     copies_of,
     standby_command,
@@ -25,7 +25,6 @@ from tests.kit.engines import engine
 from tests.kit.servers import Cluster
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
-from tests.kit.writer import MIB
 
 pytestmark = pytest.mark.parametrize("engine", [engine("etcd")])
 DELETION = m.RequestOp(request_delete_range=m.DeleteRangeRequest(b"a"))
@@ -75,8 +74,6 @@ def test_a_member_that_was_upgraded_does_not_vouch_for_the_others(
     with Cluster(engine, tmp_path, 2) as primary, primary.client() as source:
         old, upgraded = primary.members
         primary.lead(upgraded)
-        for number in range(READ_BYTES_MAX // MIB + 1):  # so no comparison finds the key
-            source.put(f"large{number}", b"x" * MIB)
         source.put("a", "1")
         with Switchboard(upgraded.client_url) as board:
             board.claim_version("3.4.37")

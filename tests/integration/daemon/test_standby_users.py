@@ -15,8 +15,8 @@ from kvclient import RequestError
 from kvclient.archive.changes import pull_changes
 from raftkv.auth.state import AuthState
 from raftkv.disk_answers import allocate, free_bytes
-from raftkv.server.following import users
-from raftkv.server.following.comparison import READ_BYTES_MAX
+from raftkv.replication import users
+from raftkv.replication.users import READ_BYTES_MAX
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import (
     ROOT,
@@ -100,7 +100,7 @@ def test_a_standby_asks_for_users_when_its_primary_does(
 
 
 def add_ann_to_large_store(primary: Cluster) -> None:
-    """Too large for its passwords to be compared after a break."""
+    """Too large for an etcd's passwords to be compared after a break."""
     with primary.client(**ROOT) as source:
         for number in range(READ_BYTES_MAX // 2**20 + 1):
             source.put(f"large/{number}", bytes(2**20))

@@ -9,7 +9,7 @@ import pytest
 
 from etcdwire import messages as m
 from kvclient import Client, KvClientError, RequestError
-from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
+from raftkv.replication.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import wait_told
 from tests.kit.engines import engine

@@ -42,7 +42,7 @@ from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
 from etcdwire import messages
 from kvclient import Client, ClientTLS, KvClientError, RequestError
-from raftkv.server.following.etcd_stop import StoppedEtcd, make_mark
+from raftkv.replication.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.etcd.conftest import ROOT
 from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for

@@ -12,7 +12,7 @@ from etcdwire.protobuf import Message, decode, encode
 from kvclient import Client, RequestError
 from raftkv.api.access import Caller
 from raftkv.api.services import UNARY
-from raftkv.server.following.source import Source
+from raftkv.replication.source import Source
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import read
 from raftkv.values import ClusterId, Member, Membership
@@ -74,7 +74,7 @@ class Cluster(OneMember):
         found = decode(response, answer.body)
         if isinstance(found, m.StatusResponse) and self.is_old_etcd:
             found.version, found.storageVersion = "3.4.23", ""
-            found.dbSizeInUse = 1 << 30  # so no comparison finds the deletions that it withholds
+            found.dbSizeInUse = 1 << 30
         return found
 
     def answer_from(self, endpoint: str | None, request: Message, answer: R) -> R:

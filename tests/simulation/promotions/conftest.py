@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.server.following import calls, lookout, switch
+from raftkv.replication import poller, promotion, raftkvd_stop
 from tests.simulation.promotions.world import (
     World,
 )
@@ -17,9 +17,9 @@ from tests.simulation.promotions.world import (
 def clocks(monkeypatch: pytest.MonkeyPatch) -> Callable[[World], None]:
     def use(world: World) -> None:
         clock = SimpleNamespace(monotonic=lambda: world.now_s, sleep=world.sleep)
-        for module in (lookout, switch, calls):
+        for module in (poller, promotion, raftkvd_stop):
             monkeypatch.setattr(module, "time", clock)
-        monkeypatch.setattr(lookout, "LEASES_PER_LOOK", 2)
-        monkeypatch.setattr(lookout, "read_users", world.read_users)
+        monkeypatch.setattr(poller, "LEASES_PER_POLL", 2)
+        monkeypatch.setattr(poller, "read_users", world.read_users)
 
     return use

@@ -11,10 +11,11 @@ from etcdwire import messages as m
 from etcdwire.protobuf import Message, decode
 from kvclient import Client, RequestError, Unavailable
 from raftkv.replica.state.standby import Phase
-from raftkv.server.following.course import Course, Standing
-from raftkv.server.following.proposals import NotAppliedError, Proposals
-from raftkv.server.following.source import TIMEOUT_S
-from raftkv.server.following.status import Progress
+from raftkv.replication.proposals import NotAppliedError, Proposals
+from raftkv.replication.session import ReplicaPosition, ReplicationSession
+from raftkv.replication.source import TIMEOUT_S
+from raftkv.replication.state import State
+from raftkv.replication.tasks import Replication
 from tests.simulation.promotions.replicated import Member
 from tests.simulation.promotions.scheduler import (
     KilledError,
@@ -84,30 +85,25 @@ class Link(Client):
 
 
 class Reader:
-    """Stands for ``Follower``: it brings changes, and the primary is never replaced."""
+    """Stands for ``Replicator``: it brings changes, and the primary is never replaced."""
 
-    def __init__(self, race: Race, member: Member, progress: Progress) -> None:
-        self._race, self._member = race, member
-        self._is_over = False
-        progress.compared_at_s = 0.0
+    def __init__(self, race: Race, member: Member, replication: Replication) -> None:
+        self._race, self._host = race, member
+        self._is_over = replication.stopped.is_set
+        replication.send(State.changes_applied)
+        replication.send(State.verified, replication.state.epoch)
 
-    def start(self) -> None:
-        self._member.start_thread("follow", self._run)
-
-    def stop(self) -> None:
-        self._is_over = True
-
-    def _run(self) -> None:
-        scheduler, term = self._race.scheduler, self._member.term
-        ours, theirs = self._member.machine, self._race.primary.machine.kv
-        while scheduler.wait(lambda: self._is_over or ours.kv.revision < theirs.revision):
-            if self._is_over or ours.standby.phase != Phase.FOLLOWING:
+    def run(self) -> None:
+        scheduler, term = self._race.scheduler, self._host.term
+        ours, theirs = self._host.machine, self._race.primary.machine.kv
+        while scheduler.wait(lambda: self._is_over() or ours.kv.revision < theirs.revision):
+            if self._is_over() or ours.standby.phase != Phase.FOLLOWING:
                 return
             header = m.ResponseHeader(1, revision=theirs.revision)
-            course = Course(Standing(ours.standby, ours.kv.revision), header)
+            session = ReplicationSession(ReplicaPosition(ours.standby, ours.kv.revision), header)
             try:
-                for command in course.take(1, list(theirs.history(course.start_revision))):
-                    made = Proposals(cast(Any, self._member), term=term)
+                for command in session.take(1, list(theirs.history(session.revision))):
+                    made = Proposals(cast(Any, self._host), term=term)
                     made.submit(command)
                     made.finish()
             except NotAppliedError:

@@ -22,11 +22,13 @@ from etcdwire.errors import ApiError, Code
 from etcdwire.own_services.standby import SERVICE
 from etcdwire.protobuf import Message
 from kvclient import KvClientError, RequestError
+from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.chores import OwnWaiter
-from raftkv.server.following import calls, follower, lookout, proposals, status, switch
-from raftkv.server.following.part import HAND_OVER_S, Following
-from raftkv.server.following.room import Room
+from raftkv.replication import poller, promotion, proposals, raftkvd_stop, replicator, tasks
+from raftkv.replication import standby as supervisor
+from raftkv.replication.disk_space import DiskSpace
+from raftkv.replication.standby import HAND_OVER_S
+from raftkv.server.standby import make_standby
 from tests.simulation.promotions.cluster import Cluster, SocketlessSource
 from tests.simulation.promotions.link import Link, Reader
 from tests.simulation.promotions.replicated import Standby
@@ -60,7 +62,7 @@ class Race:
         self.successes: list[Standby] = []
         """Those that have answered "Promoted"."""
         self.is_quiet = False
-        self._part = Following(cast(Any, self.primary), self.scheduler.monotonic)
+        self._part = make_standby(cast(Any, self.primary), self.scheduler.monotonic)
         self._writes_count = 0
         self._prospects: dict[Task, Callable[[], bool]] = {}
         """Whether a switch may succeed."""
@@ -80,28 +82,27 @@ class Race:
         threads = SimpleNamespace(Semaphore=lock, Lock=lock, Event=partial(Event, scheduler))
         queues = SimpleNamespace(SimpleQueue=partial(Mailbox, scheduler), Empty=queue.Empty)
 
-        def start(thread: Any) -> None:
-            task = thread._host.start_thread(thread.name, thread.run)
-            thread.is_alive = lambda: not task.is_done
-            self._prospects[task] = partial(
-                thread._host.cluster.may_succeed, task, thread._host.term
-            )
+        def spawn(name: str, run: Any) -> Any:
+            host = run.__self__._host
+            task = host.start_thread(name, run)
+            self._prospects[task] = partial(host.cluster.may_succeed, task, host.term)
+            return SimpleNamespace(is_alive=lambda: not task.is_done)
 
         def raise_again(_: str) -> None:
             raise  # noqa: PLE0704 - called where an exception is handled
 
-        for module in (calls, lookout, switch):
+        for module in (raftkvd_stop, poller, promotion):
             patch.setattr(module, "time", scheduler)
-        for module in (lookout, proposals, status):
+        for module in (proposals, tasks):
             patch.setattr(module, "threading", threads)
-        for kind in (lookout.Lookout, switch.Switch):
-            patch.setattr(kind, "start", start)
-        patch.setattr(lookout._LOG, "exception", raise_again)
+        patch.setattr(supervisor, "spawn", spawn)
+        patch.setattr(poller._LOG, "exception", raise_again)
         patch.setattr(proposals, "queue", queues)
-        patch.setattr(follower, "Follower", lambda *given, **_: Reader(self, given[0], given[3]))
-        patch.setattr(lookout, "Source", lambda _: SocketlessSource(Link(self)))
-        patch.setattr(lookout, "has_changed", lambda *_, **__: False)
-        patch.setattr(Following, "_ask_room", lambda *_, **__: Room())
+        patch.setattr(replicator, "Replicator", lambda *given: Reader(self, given[0], given[2]))
+        patch.setattr(poller, "Source", lambda _: SocketlessSource(Link(self)))
+        patch.setattr(poller, "request_users", lambda _: None)
+        patch.setattr(poller, "has_changed", lambda *_, **__: False)
+        patch.setattr(supervisor, "ask_disks", lambda *_, **__: DiskSpace())
 
     def run(self) -> None:
         scheduler = self.scheduler
@@ -173,9 +174,9 @@ class Race:
         """Most of what can go wrong does so while the primary is stopped."""
         scheduler, chance = self.scheduler, self.chance
         task.hold_share = 0
-        if self.is_quiet or task.name == "follow":
+        if self.is_quiet or task.name == "replicator":
             return
-        is_look, disturb = task.name == "raftkv-lookout", partial(self._choose, [self._disturb])
+        is_look, disturb = task.name == "poller", partial(self._choose, [self._disturb])
         share = self._trouble_share * (8 if self.was_decisive else 1)
         self.was_decisive = False
         if not self.is_stopped:

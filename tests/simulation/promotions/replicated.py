@@ -1,4 +1,4 @@
-"""A standby of three members, each with its own state and the real ``Following``. Raft is a model.
+"""A standby of three members, each with its own state and the real ``Standby``. Raft is a model.
 
 Entries are committed and applied late. A leader that was replaced hears of it late, and its successor
 has any beginning of what it had not committed.
@@ -13,13 +13,12 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from etcdwire.protobuf import decode
-from raftkv.api.waiters import ReadyWaiter, ResultWaiter
+from raftkv.api.waiters import OwnWaiter, ReadyWaiter, ResultWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.chores import OwnWaiter
-from raftkv.server.following.part import Following
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import read
+from raftkv.server.standby import make_standby
 from raftkv.values import NO_MEMBER, MemberId, Term
 from tests.simulation.promotions.cluster import Cluster
 from tests.simulation.promotions.scheduler import Scheduler, Task
@@ -52,7 +51,7 @@ class Member(Cluster):
         self.config = CONFIG
         self.peers = SimpleNamespace(list_below=lambda _: ())
         self.loop = SimpleNamespace(call_soon_threadsafe=self._run_on_loop)
-        self.part = Following(cast(Any, self), standby.scheduler.monotonic)
+        self.part = make_standby(cast(Any, self), standby.scheduler.monotonic)
         self.tasks: list[Task] = []
         self.cluster, self._scheduler = standby, standby.scheduler
         self._waiting: list[Entry] = []

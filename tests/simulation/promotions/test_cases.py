@@ -17,15 +17,15 @@ from kvclient import Unavailable
 from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.following import comparison, etcd_stop, lookout, switch
-from raftkv.server.following.comparison import Comparison
-from raftkv.server.following.proposals import (
+from raftkv.replication import etcd_stop, poller, promotion, verification
+from raftkv.replication.disk_space import DiskSpace
+from raftkv.replication.promotion import Promotion
+from raftkv.replication.proposals import (
     DISK_FULL,
     confirm_leadership,
 )
-from raftkv.server.following.room import Room
-from raftkv.server.following.source import TIMEOUT_S
-from raftkv.server.following.switch import Switch
+from raftkv.replication.source import TIMEOUT_S
+from raftkv.replication.state import Stage, State
 from tests.simulation.promotions.cluster import Cluster
 from tests.simulation.promotions.world import (
     PrimarySource,
@@ -55,7 +55,7 @@ def test_answers_of_a_former_lead_replace_no_newer_ones(
         primary.must("LeaseRevoke", m.LeaseRevokeRequest(5), m.LeaseRevokeResponse)
         primary.must("LeaseGrant", m.LeaseGrantRequest(86400, 5), m.LeaseGrantResponse)
         standby.regain()
-        standby.lookout.look(is_whole=True)
+        standby.poller.poll(is_whole=True)
         return old
 
     monkeypatch.setattr(PrimarySource, "read_lease_times", read_slowly)
@@ -117,9 +117,9 @@ def test_a_look_ends_no_stop_whose_promotion_may_still_be_committed(
 
     def retire_beside_a_look(stopped: etcd_stop.StoppedEtcd) -> None:
         retire(stopped)
-        monkeypatch.setattr(lookout, "confirm_leadership", confirm_slowly)
+        monkeypatch.setattr(poller, "confirm_leadership", confirm_slowly)
         Task(world, standby.look).resume()
-        monkeypatch.setattr(lookout, "confirm_leadership", confirm_leadership)
+        monkeypatch.setattr(poller, "confirm_leadership", confirm_leadership)
         monkeypatch.setattr(standby.leader, "propose", lose_lead)
 
     monkeypatch.setattr(etcd_stop.StoppedEtcd, "retire", retire_beside_a_look)
@@ -159,7 +159,7 @@ def test_a_promotion_says_that_the_primary_was_retired_meanwhile(
     world = make_quiet_world(clocks, is_etcd=False)
     standby, heard = world.standbys[1], list[str]()
     retire = encode_standby(StandbyCommand(StandbyOp.RETIRE, is_forced=True))
-    monkeypatch.setattr(Switch, "_demand_compared", lambda _: world.primary.apply(retire))
+    monkeypatch.setattr(Promotion, "_demand_verified", lambda _: world.primary.apply(retire))
     monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
     standby.promote()
     assert "not promoted, and the primary is retired" in heard[0]
@@ -198,7 +198,7 @@ def test_a_promotion_that_is_cut_off_says_what_became_of_the_primary(
 
     failures = list(takewhile(lambda one: one[0], map(promote, count())))
     assert lost_count == 1 or not all(takes_writes for _, takes_writes in failures)
-    way_out = switch.RAFTKVD_LEFT if kind == "raftkvd" else switch.ETCD_LEFT
+    way_out = promotion.RAFTKVD_LEFT if kind == "raftkvd" else promotion.ETCD_LEFT
     for text, takes_writes in failures:
         assert takes_writes or way_out in text or "was told to retire" in text, text
         assert lost_count > 1 or not (takes_writes and way_out in text), text
@@ -210,7 +210,7 @@ def test_a_standby_takes_over_from_a_distant_primary(
 ) -> None:
     world = World(0)
     clocks(world)
-    world.is_quiet, world.is_etcd, world.round_trip_s = True, is_etcd, 2 * switch.READY_S
+    world.is_quiet, world.is_etcd, world.round_trip_s = True, is_etcd, 2 * promotion.READY_S
     world.standbys[1].promote()
     assert world.standbys[1].phase == Phase.PRIMARY
 
@@ -222,16 +222,62 @@ def test_a_slow_comparison_ends_and_holds_no_promotion_up(
     world = World(0)
     clocks(world)
     world.is_quiet, world.is_etcd, world.reading_s = True, is_etcd, 2 * TIMEOUT_S
-    standby, source = world.standbys[1], world.standbys[1].lookout.source
+    standby, source = world.standbys[1], world.standbys[1].poller.source
     standby.follow()
     monkeypatch.setattr(source, "recover", lambda error: pytest.fail(str(error)))
-    differences: list[str] = []
-    Comparison(cast(Any, standby.leader), source, standby.progress, differences.append).run()
-    assert differences == [""]
+    replication = standby.replication
+    replication.send(State.session_closed)
+    replication.send(State.changes_applied)
+    verification.verify(cast(Any, standby.leader), source, replication, 1, replication.state.epoch)
+    assert replication.state.is_verified
     began_s = world.now_s
     standby.promote()
     assert standby.phase == Phase.PRIMARY
-    assert world.now_s - began_s <= 2 * switch.OWN_COMPARISON_S
+    assert world.now_s - began_s <= 2 * promotion.OWN_COMPARISON_S
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+@pytest.mark.parametrize("is_readable", [False, True])
+def test_a_promotion_needs_a_verified_history(
+    clocks: Callable[[World], None],
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    is_etcd: bool,
+    is_readable: bool,
+) -> None:
+    """After a break the verification has got nowhere. The promotion's own comparison decides."""
+    world = make_quiet_world(clocks, is_etcd=is_etcd)
+    world.reading_s = 0 if is_readable else 2 * TIMEOUT_S
+    standby, heard = world.standbys[1], list[str]()
+    standby.replication.send(State.session_closed)
+    standby.replication.send(State.changes_applied)
+    monkeypatch.setattr(standby, "follow", lambda: None)
+    monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
+    standby.promote()
+    assert (standby.phase == Phase.PRIMARY) == is_readable
+    assert is_readable or ("still comparing" in heard[0] and not world.primary.log)
+
+
+@pytest.mark.parametrize("bounds_bytes", [0, 100])
+@pytest.mark.parametrize("theirs", ["bdfh", "abdfh", "bcdfh", "bdfhz", "bdf", "dfh", "bfh"])
+def test_pages_of_keys_leave_no_gap(
+    theirs: str,
+    bounds_bytes: int,
+    clocks: Callable[[World], None],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The standby has the keys b, d, f and h. Its primary lacks one, or has one more."""
+    monkeypatch.setattr(verification, "PAGE_KEYS", 1)
+    monkeypatch.setattr(verification, "BOUNDS_BYTES_MAX", bounds_bytes)
+    world = make_quiet_world(clocks, is_etcd=True)
+    standby, former, new = world.standbys[1], world.primary, Cluster(1, world.chance)
+    for cluster, keys in ((former, "bdfh"), (new, theirs)):
+        puts = [m.RequestOp(request_put=m.PutRequest(key.encode())) for key in keys]
+        cluster.must("Txn", m.TxnRequest(success=puts), m.TxnResponse)
+    standby.follow()
+    world.primary, host = new, cast(Any, standby.leader)
+    verdict = verification.Comparison(host, standby.poller.source, lambda: False, 1).run()
+    assert (verdict.is_verified, verdict.is_forked) == (theirs == "bdfh", theirs != "bdfh")
 
 
 def test_a_long_history_of_an_etcd_holds_no_promotion_up(
@@ -247,11 +293,11 @@ def test_a_long_history_of_an_etcd_holds_no_promotion_up(
         world.now_s += 1
         return True
 
-    monkeypatch.setattr(comparison, "SEARCH_ROWS", 1)
-    monkeypatch.setattr(comparison, "_follows_on", take_a_second)
+    monkeypatch.setattr(verification, "SEARCH_ROWS", 1)
+    monkeypatch.setattr(verification, "_follows_on", take_a_second)
     standby.promote()
     assert standby.phase == Phase.PRIMARY
-    assert world.now_s - began_s <= 2 * switch.OWN_COMPARISON_S
+    assert world.now_s - began_s <= 2 * promotion.OWN_COMPARISON_S
 
 
 @pytest.mark.parametrize("is_etcd", [False, True])
@@ -302,7 +348,7 @@ def test_no_compaction_hides_that_the_primary_was_replaced(
     world.primary, stopped_at = new, len(new.log)
     standby.promote()
     assert standby.phase == Phase.FOLLOWING
-    assert standby.progress.differences
+    assert standby.replication.state.fork
     assert len(new.log) == stopped_at, "it was stopped"
 
 
@@ -331,7 +377,7 @@ def test_no_later_change_hides_that_the_primary_was_replaced(
         assert standby.cluster.machine.kv.numbers(b"k") == new.machine.kv.numbers(b"k")
         assert count_versions(standby.cluster) == count_versions(new)
     else:
-        assert standby.progress.differences
+        assert standby.replication.state.fork
         assert ours != theirs[:2]
 
 
@@ -351,12 +397,12 @@ def test_a_disk_that_fills_in_the_pause_lets_the_primary_go_on_at_once(
     standby, began_s = world.standbys[1], world.now_s
 
     def fill(_: Standby) -> None:
-        if standby.progress.is_switching and not standby.room.full:
-            standby.room, standby.cluster.is_disk_full = Room(("m",), has_quorum=False), True
+        if standby.replication.state.stage is Stage.SWITCHING and not standby.room.full:
+            standby.room, standby.cluster.is_disk_full = DiskSpace(("m",), has_quorum=False), True
             if effect != "none yet":
                 world.primary.must("Put", m.PutRequest(b"k"), m.PutResponse)
             if effect == "changes stop":
-                standby.progress.error = DISK_FULL
+                standby.replication.send(State.failed, DISK_FULL)
             elif effect == "another leader":
                 standby.start()
 
@@ -432,9 +478,9 @@ def test_a_watch_that_a_proxy_has_lost_begins_anew(
     world = World(0)
     clocks(world)
     world.is_quiet = world.is_etcd = True
-    monkeypatch.setattr(lookout, "is_proxy", lambda _: is_proxy)
+    monkeypatch.setattr(poller, "is_proxy", lambda _: is_proxy)
     standby, ends = world.standbys[1], []
-    standby.progress.end_changes = lambda: ends.append(world.now_s)
+    standby.replication.end_session = lambda: ends.append(world.now_s)
     for second in range(100):
         world.now_s = second
         standby.look()
@@ -452,11 +498,11 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
     world = make_quiet_world(clocks, is_etcd=False)
     standby, primary = world.standbys[1], world.primary
 
-    def force(_: Switch) -> None:
+    def force(_: Promotion) -> None:
         if primary.machine.standby.phase == Phase.HANDING_OVER:
             standby.apply(StandbyCommand(StandbyOp.PROMOTE, is_forced=True))
 
-    monkeypatch.setattr(Switch, "_demand_room", force)
+    monkeypatch.setattr(Promotion, "_demand_room", force)
     monkeypatch.setattr(standby, "hear", lambda _, result: heard.append(str(result)))
     heard: list[str] = []
     standby.promote()
@@ -505,7 +551,7 @@ def test_a_promotion_by_force_does_not_pass_for_a_planned_one(
         if isinstance(heard[0], ApiError):
             told = heard[0].message
             assert ("took over already" in told) == (standby.phase == Phase.PRIMARY), told
-            assert not forced_at_s or switch.ETCD_LEFT not in told
+            assert not forced_at_s or promotion.ETCD_LEFT not in told
             assert "the primary goes on" not in told or world.takes_writes(world.primary)
         elif standby.phase == Phase.PRIMARY:
             assert not world.takes_writes(world.primary), steps_before
@@ -539,7 +585,7 @@ def test_one_member_s_word_of_a_retirement_promotes_nobody(
     assert (standby.phase == Phase.PRIMARY) == (quorum == "agrees")
     if quorum == "none":
         with pytest.raises(Unavailable, match="retired for http://b, but no quorum confirms"):
-            standby.lookout.look()
+            standby.poller.poll()
 
 
 @pytest.mark.parametrize("primary", ["raftkvd", "raftkvd that has just taken over", "etcd"])
@@ -560,7 +606,7 @@ def test_a_retirement_serves_for_one_promotion(
     standby.look()
     standby.promote()
     assert not any(map(world.takes_writes, world.clusters()))
-    assert "an earlier promotion" in standby.progress.problem
+    assert "an earlier promotion" in standby.replication.state.problem
 
 
 @pytest.mark.parametrize("is_etcd", [False, True])
@@ -590,9 +636,9 @@ def test_a_promotion_works_through_a_proxy_that_asks_each_member_in_turn(
 
     monkeypatch.setattr(world.primary, "ask", ask_next)
     standby = world.standbys[1]
-    standby.lookout.look(is_whole=True)
+    standby.poller.poll(is_whole=True)
     world.retire_for(standby.cluster)
-    standby.lookout.look()
+    standby.poller.poll()
     assert standby.phase == Phase.PRIMARY
 
 
@@ -609,7 +655,7 @@ def test_a_primary_may_change_its_engine(
     world.is_etcd = not was_etcd
     world.standbys[1].promote()
     world.settle()
-    assert "has retired" in world.standbys[0].progress.problem
+    assert "has retired" in world.standbys[0].replication.state.problem
 
 
 @pytest.mark.parametrize(("cluster_id", "writes"), [(1, 0), (9, 5)], ids=["emptied", "another"])
@@ -630,6 +676,6 @@ def test_a_stranger_at_the_primary_s_address_takes_no_lease_away(
         standby.follow()
         standby.look()
         world.answering = iter([world.primary] * calls_before + [stranger])
-        standby.guard(partial(standby.lookout.look, is_whole=is_whole))
+        standby.guard(partial(standby.poller.poll, is_whole=is_whole))
         assert list(standby.cluster.machine.lessor.leases) == [5], calls_before
     assert world.primary is not stranger, "a look has more calls than were tried"

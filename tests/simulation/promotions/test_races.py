@@ -9,12 +9,13 @@ from itertools import count
 import pytest
 
 from raftkv.replica.state.standby import Phase
-from raftkv.server.following import lookout, switch
-from raftkv.server.following.lookout import Lookout
-from raftkv.server.following.part import Following
-from raftkv.server.following.proposals import NotAppliedError, Proposals
-from raftkv.server.following.raftkvd_stop import UnconfirmedError
-from raftkv.server.following.switch import Switch
+from raftkv.replication import poller, promotion
+from raftkv.replication.poller import MetadataPoller
+from raftkv.replication.promotion import Promotion
+from raftkv.replication.proposals import NotAppliedError, Proposals
+from raftkv.replication.raftkvd_stop import UnconfirmedError
+from raftkv.replication.standby import Standby
+from raftkv.replication.state import Stage
 from tests.simulation.promotions.races import run_race
 
 SEEDS = 6000 if os.environ.get("RAFTKV_LONG") else 60
@@ -26,58 +27,58 @@ def test_a_planned_promotion_loses_nothing_in_any_order():
     assert sum(bool(race.successes) for race in races) > SEEDS / 2
 
 
-def let_a_stopped_lookout_end_stops(patch):
+def let_a_stopped_poller_end_stops(patch):
     def may_end(made):
         is_following = made._host.machine.standby.phase == Phase.FOLLOWING
-        return is_following and not made._progress.is_switching
+        return is_following and made.replication.state.stage is not Stage.SWITCHING
 
-    patch.setattr(Lookout, "_may_end_stops", may_end)
+    patch.setattr(MetadataPoller, "_may_end_stops", may_end)
 
 
 def ask_for_a_switch_after_confirming(patch):
     """Its promotion may be in the log by then, behind the entry that confirms."""
-    look = Lookout._look_at_stops
+    look = MetadataPoller._check_alarms
 
     def look_once(made, *given, **named):
         asked = count()
-        made._may_end_stops = lambda: not next(asked) or Lookout._may_end_stops(made)
+        made._may_end_stops = lambda: not next(asked) or MetadataPoller._may_end_stops(made)
         look(made, *given, **named)
         del made._may_end_stops
 
-    patch.setattr(Lookout, "_look_at_stops", look_once)
+    patch.setattr(MetadataPoller, "_check_alarms", look_once)
 
 
 def end_stops_without_a_quorum(patch):
-    patch.setattr(lookout, "confirm_leadership", lambda _: None)
+    patch.setattr(poller, "confirm_leadership", lambda _: None)
 
 
 def switch_with_the_threads_of_a_former_term(patch):
-    switch_over = Following.switch_over
+    switch_over = Standby.switch_over
 
     def in_any_term(part, *given, **named):
         term, part._term = part._term, part._host.term
         switch_over(part, *given, **named)
         part._term = term
 
-    patch.setattr(Following, "switch_over", in_any_term)
+    patch.setattr(Standby, "switch_over", in_any_term)
 
 
 def promote_in_any_term(patch):
-    patch.setattr(switch, "Proposals", lambda host, **_: Proposals(host))
+    patch.setattr(promotion, "Proposals", lambda host, **_: Proposals(host))
 
 
 def take_force_for_success(after, patch):
     """After an error of this kind."""
-    judge = Switch._judge
+    judge = Promotion._judge
 
     def praise(made, problem):
         is_praised = isinstance(problem, after) and made._has_taken_over()
         return 0.0 if is_praised else judge(made, problem)
 
-    patch.setattr(Switch, "_judge", praise)
+    patch.setattr(Promotion, "_judge", praise)
 
 
-LUCKY_SEEDS = {let_a_stopped_lookout_end_stops: 481}
+LUCKY_SEEDS = {let_a_stopped_poller_end_stops: 481}
 """Tried first, to save time; after a change to the races the others have to find the bug."""
 
 
@@ -85,7 +86,7 @@ LUCKY_SEEDS = {let_a_stopped_lookout_end_stops: 481}
 @pytest.mark.parametrize(
     "plant",
     [
-        let_a_stopped_lookout_end_stops,
+        let_a_stopped_poller_end_stops,
         pytest.param(ask_for_a_switch_after_confirming, marks=pytest.mark.long),  # rare
         end_stops_without_a_quorum,
         switch_with_the_threads_of_a_former_term,

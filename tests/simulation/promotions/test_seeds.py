@@ -15,15 +15,15 @@ from etcdwire.protobuf import Message
 from kvclient.archive.phases import read_part
 from kvclient.methods import versions
 from raftkv.lease.lessor import UNKNOWN_TTL_S
-from raftkv.server.following import etcd_stop, lookout, status, switch
-from raftkv.server.following.lookout import Lookout
-from raftkv.server.following.proposals import (
+from raftkv.replication import etcd_stop, poller, promotion, state
+from raftkv.replication.poller import MetadataPoller
+from raftkv.replication.promotion import Promotion
+from raftkv.replication.proposals import (
     NotAppliedError,
     Proposals,
     list_client_urls,
 )
-from raftkv.server.following.source import Source
-from raftkv.server.following.switch import Switch
+from raftkv.replication.source import Source
 from tests.simulation.promotions.world import (
     World,
 )
@@ -60,65 +60,67 @@ def raise_no_guard(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def leave_the_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who follows a leader that died in a switch does not look for what it left."""
-    monkeypatch.setattr(Lookout, "_may_end_stops", lambda _: False)
+    monkeypatch.setattr(MetadataPoller, "_may_end_stops", lambda _: False)
 
 
 def trust_a_retired_primary(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standby has all that its primary has, so it calls itself up to date."""
-    monkeypatch.setattr(lookout, "RETIRED", "")
+    monkeypatch.setattr(poller, "RETIRED", "")
 
 
 def hide_a_stop_that_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standby says only that its primary does not answer, although its own stop may be the cause."""
-    monkeypatch.setattr(status, "LEFT_STOPPED", "{}")
+    monkeypatch.setattr(state, "LEFT_STOPPED", "{}")
 
 
 def ignore_other_standbys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two standbys take over from one etcd."""
     monkeypatch.setattr(etcd_stop.StoppedEtcd, "_demand_sole", lambda _: None)
-    monkeypatch.setattr(lookout, "RETIRED", "")
+    monkeypatch.setattr(poller, "RETIRED", "")
 
 
 def leave_leases_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     """A promotion brings no more leases than any other look."""
-    look = Lookout.look
-    monkeypatch.setattr(Lookout, "look", lambda lookout, **_: look(lookout))
+    look = MetadataPoller.poll
+    monkeypatch.setattr(MetadataPoller, "poll", lambda poller, **_: look(poller))
 
 
 def trust_known_leases(monkeypatch: pytest.MonkeyPatch) -> None:
     """A lease that was granted again with its ID keeps the time that it had before."""
-    bring = Lookout._bring_leases
+    bring = MetadataPoller._copy_leases
 
-    def bring_new(made: Lookout, here: Any, asked: Sequence[int], proposals: Proposals) -> None:
+    def bring_new(
+        made: MetadataPoller, here: Any, asked: Sequence[int], proposals: Proposals
+    ) -> None:
         times = here.leases
         unknown = [i for i in asked if times.get(i, UNKNOWN_TTL_S) == UNKNOWN_TTL_S]
         bring(made, here, unknown, proposals)
 
-    monkeypatch.setattr(Lookout, "_bring_leases", bring_new)
+    monkeypatch.setattr(MetadataPoller, "_copy_leases", bring_new)
 
 
 def promote_a_full_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     """The primary retires for a cluster that takes no writes."""
-    monkeypatch.setattr(Switch, "_demand_room", lambda _: None)
+    monkeypatch.setattr(Promotion, "_demand_room", lambda _: None)
 
 
 def ask_disks_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """A disk that fills while the standby catches up does not keep it from stopping the primary."""
-    monkeypatch.setattr(Switch, "_demand_disks", cache(Switch._demand_disks))
+    monkeypatch.setattr(Promotion, "_demand_disks", cache(Promotion._demand_disks))
 
 
 def overlook_rivals(monkeypatch: pytest.MonkeyPatch) -> None:
     """While another standby tries to stop the etcd as well, no leases are brought."""
-    look = Lookout.look
+    look = MetadataPoller.poll
 
-    def look_away(made: Lookout, *, is_whole: bool = False) -> None:
+    def look_away(made: MetadataPoller, *, is_whole: bool = False) -> None:
         try:
             look(made, is_whole=is_whole)
         except NotAppliedError as error:
             if "has retired" not in str(error):
                 raise
 
-    monkeypatch.setattr(Lookout, "look", look_away)
+    monkeypatch.setattr(MetadataPoller, "poll", look_away)
 
 
 def promote_in_any_term(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,22 +133,22 @@ def promote_in_any_term(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def promote_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
     """The primary is stopped before its rows are compared."""
-    monkeypatch.setattr(Switch, "_await_comparison", lambda _: None)
+    monkeypatch.setattr(Promotion, "_await_verification", lambda _: None)
 
 
 def compare_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """A break while a promotion is prepared does not keep it from stopping the primary."""
-    monkeypatch.setattr(Switch, "_await_comparison", cache(Switch._await_comparison))
+    monkeypatch.setattr(Promotion, "_await_verification", cache(Promotion._await_verification))
 
 
 def overlook_a_late_break(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whichever cluster got the stop retires."""
-    monkeypatch.setattr(Switch, "_demand_compared", lambda _: None)
+    monkeypatch.setattr(Promotion, "_demand_verified", lambda _: None)
 
 
 def trust_any_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody counts the keys after an old etcd's compaction."""
-    monkeypatch.setattr(lookout, "may_withhold_deletions", lambda _: False)
+    monkeypatch.setattr(poller, "may_withhold_deletions", lambda _: False)
 
 
 def take_one_version_for_all(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,18 +158,18 @@ def take_one_version_for_all(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def stop_within_an_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     """Alarms are raised at an etcd whose members obey them in different ways."""
-    monkeypatch.setattr(switch, "demand_one_release", lambda _: None)
+    monkeypatch.setattr(promotion, "demand_one_release", lambda _: None)
 
 
 def mark_by_urls_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standby ends the alarm of one that has the same flags."""
-    for module in (lookout, switch):
+    for module in (poller, promotion):
         monkeypatch.setattr(module, "list_names", list_client_urls)
 
 
 def trust_as_many_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody looks for keys that were created again after a withheld deletion."""
-    monkeypatch.setattr(lookout, "find_misfits", lambda *_: ())
+    monkeypatch.setattr(poller, "find_misfits", lambda *_: ())
 
 
 def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,12 +185,12 @@ def trust_any_member(kind: type[Message], monkeypatch: pytest.MonkeyPatch) -> No
 
 def trust_any_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """Users come from whichever member a proxy chooses."""
-    monkeypatch.setattr(lookout, "are_older", lambda *_: False)
+    monkeypatch.setattr(poller, "are_older", lambda *_: False)
 
 
 def leave_passwords_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     """A promotion trusts the looks at an etcd that does not count changes of users."""
-    monkeypatch.setattr(Lookout, "bring_passwords", lambda _: None)
+    monkeypatch.setattr(MetadataPoller, "copy_passwords", lambda _: None)
 
 
 def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,6 @@ and a standby that cannot be up to date any more says so.
 
 from __future__ import annotations
 
-import copy
 import random
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -37,25 +36,27 @@ from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.lease.lessor import UNKNOWN_TTL_S
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import VOID, Phase, StandbyCommand, StandbyOp, encode_standby
-from raftkv.server.following import etcd_stop
-from raftkv.server.following.course import Course, Standing
-from raftkv.server.following.lookout import Lookout
-from raftkv.server.following.part import HAND_OVER_S, Following
-from raftkv.server.following.proposals import (
+from raftkv.replication import etcd_stop
+from raftkv.replication.disk_space import DiskSpace
+from raftkv.replication.poller import MetadataPoller
+from raftkv.replication.promotion import Promotion
+from raftkv.replication.proposals import (
     NotAppliedError,
     list_names,
 )
-from raftkv.server.following.room import Room
-from raftkv.server.following.source import TIMEOUT_S
-from raftkv.server.following.status import Progress
-from raftkv.server.following.switch import Switch
-from raftkv.server.settings.following import FollowSettings
+from raftkv.replication.session import ReplicaPosition, ReplicationSession
+from raftkv.replication.settings import FollowSettings
+from raftkv.replication.source import TIMEOUT_S
+from raftkv.replication.standby import HAND_OVER_S
+from raftkv.replication.state import Stage, State
+from raftkv.replication.tasks import Replication
+from raftkv.server.standby import make_standby
 from raftkv.values import MemberId, Term
 from tests.simulation.promotions import scheduler
 from tests.simulation.promotions.cluster import UPGRADES, Cluster, SocketlessSource
 
 RIVAL = etcd_stop.make_mark(4, ["http://c"], 0)
-ROOMS = (Room(), Room(), Room(("m2",)), Room(("m2", "m3"), has_quorum=False))
+ROOMS = (DiskSpace(), DiskSpace(), DiskSpace(("m2",)), DiskSpace(("m2", "m3"), has_quorum=False))
 SETTINGS = FollowSettings(("http://p",))
 STEPS = 40
 CALLS_MAX = 2000
@@ -141,7 +142,7 @@ class Leader:
 
 
 class Turn:
-    """``Progress.turn`` without threads: who would have to wait tries again later."""
+    """``Replication.metadata_lock`` without threads: who would have to wait tries again later."""
 
     is_taken = False
 
@@ -161,9 +162,9 @@ class PrimaryClient(Client):
         super().__init__([*world.primary.versions] or "http://p")
         self.world = world
         self.standby = standby
-        self.switching: Progress | None = None
+        self.switching: Replication | None = None
         """That of the switch whose calls these are."""
-        self.turn = standby.progress.turn
+        self.turn = standby.replication.metadata_lock
         self.calls_count = 0
         self.has_begun_stop = False
 
@@ -177,9 +178,7 @@ class PrimaryClient(Client):
         if self.switching:
             self.check_switch(self.switching)
         world.now_s += world.round_trip_s
-        if path.endswith(b"/HashKV") or (
-            isinstance(request, m.RangeRequest) and request.limit > 1
-        ):
+        if path.endswith(b"/HashKV") or (isinstance(request, m.RangeRequest) and request.limit):
             self.await_rows(how.get("timeout_s") or TIMEOUT_S, 1 if how.get("endpoint") else 3)
         world.happen(self.standby)
         if (world.is_etcd or self.standby is world.proxied) and path.startswith(SERVICE):
@@ -199,22 +198,26 @@ class PrimaryClient(Client):
 
     def await_rows(self, timeout_s: float, endpoints_count: int) -> None:
         """The endpoints that may be asked share the time."""
-        if self.world.reading_s > timeout_s / endpoints_count:
-            self.world.now_s += timeout_s
+        world = self.world
+        is_too_large = world.primary.is_old_etcd  # so only counting finds withheld deletions
+        if is_too_large or world.reading_s > timeout_s / endpoints_count:
+            world.now_s += timeout_s
             raise Unavailable("no answer in time")
-        self.world.now_s += self.world.reading_s
+        world.now_s += world.reading_s
 
-    def check_switch(self, progress: Progress) -> None:
+    def check_switch(self, replication: Replication) -> None:
         self.calls_count += 1
+        state = replication.state
         assert self.calls_count < CALLS_MAX, "it never ends"
-        assert progress.is_promoting, "the status hides that it may take over"
-        if progress.is_switching and not self.has_begun_stop:
-            self.has_begun_stop = True
+        assert state.stage is not Stage.IDLE, "the status hides that it may take over"
+        if self.has_begun_stop:
+            return
+        self.has_begun_stop = state.stage is Stage.SWITCHING
+        if self.has_begun_stop:
             assert not self.standby.room.full, "a member would refuse writes"
-            assert not progress.is_doubted, "it stops a primary that may have another history"
-            progress.is_doubted = self.world.has_break(0.5)
-        elif not self.has_begun_stop:
-            progress.is_doubted |= self.world.has_break(0.05)
+            assert state.is_verified, "it stops a primary that may have another history"
+        if self.world.has_break(0.5 if self.has_begun_stop else 0.05):
+            replication.send(State.session_closed)
 
     def dial(self, timeout_s: float | None = None) -> Any:
         """For the ends of alarms, which are sent together."""
@@ -261,7 +264,7 @@ class Standby:
         self.cluster = Cluster(number, world.chance, name)
         self.leader = Leader(self.cluster)
         self.switching: Leader | None = None
-        self.room = Room()
+        self.room = DiskSpace()
         self.copy()
 
     def copy(self) -> None:
@@ -286,19 +289,18 @@ class Standby:
         self.begin()
 
     def begin(self) -> None:
-        self.progress = Progress(self.world.now_s)
-        self.progress.turn = cast(Any, Turn())
-        self.progress.is_doubted = True
-        self.lookout = self.new_lookout()
+        self.replication = Replication(State.begin(self.world.now_s))
+        self.replication.metadata_lock = cast(Any, Turn())
+        self.poller = self.new_poller()
 
     def regain(self) -> None:
         """The same member leads again, after another one that did nothing."""
         self.cluster.term = Term(self.cluster.term + 1)
-        self.lookout.stop()  # a look that has begun goes on
+        self.replication.stop()  # a look that has begun goes on
         self.begin()
 
-    def new_lookout(self) -> Lookout:
-        made = Lookout(cast(Any, self.leader), SETTINGS, Path("unused"), self.progress)
+    def new_poller(self) -> MetadataPoller:
+        made = MetadataPoller(cast(Any, self.leader), SETTINGS, self.replication, Path("unused"))
         made.source = PrimarySource(PrimaryClient(self.world, self))
         return made
 
@@ -307,54 +309,57 @@ class Standby:
         kv, theirs = self.cluster.machine.kv, self.world.primary.machine.kv
         if not self.room.has_quorum:
             return
-        if self.phase == Phase.FOLLOWING and self.progress.differences:
+        if self.phase == Phase.FOLLOWING and self.replication.state.fork:
             self.copy()
         elif self.phase == Phase.FOLLOWING:
             header = m.ResponseHeader(self.world.primary.cluster_id, revision=theirs.revision)
-            course = Course(Standing(self.cluster.machine.standby, kv.revision), header)
-            rows = list(theirs.history(course.start_revision))
-            rows = [row for row in rows if not (row[0] & 1 and key_of(row[1]) == withheld)]
-            for command in course.take(self.world.primary.cluster_id, rows):
-                assert isinstance(self.cluster.apply(command), tuple)
-            self.progress.compared_at_s = 0.0
-            lasting = 0.95 if self.progress.is_switching else 0.7
-            self.progress.is_doubted &= (
-                not self.world.is_quiet and self.world.chance.random() < lasting
+            session = ReplicationSession(
+                ReplicaPosition(self.cluster.machine.standby, kv.revision), header
             )
+            rows = list(theirs.history(session.revision))
+            rows = [row for row in rows if not (row[0] & 1 and key_of(row[1]) == withheld)]
+            for command in session.take(self.world.primary.cluster_id, rows):
+                assert isinstance(self.cluster.apply(command), tuple)
+            self.replication.send(State.changes_applied)
+            state = self.replication.state
+            lasting = 0.95 if state.stage is Stage.SWITCHING else 0.7
+            if self.world.is_quiet or self.world.chance.random() >= lasting:
+                self.replication.send(State.verified, state.epoch)
 
     def look(self) -> None:
-        """What the lookout's thread does every second."""
+        """What the poller's thread does every second."""
         if self.phase in (Phase.COPYING, Phase.FOLLOWING):
-            self.guard(self.lookout.look)
-            if self.progress.retirement and not (self.world.is_etcd or self.world.proxied):
+            self.guard(self.poller.poll)
+            if self.replication.state.retirement and not (
+                self.world.is_etcd or self.world.proxied
+            ):
                 assert self.world.primary.machine.standby.phase == Phase.RETIRED, "wrong advice"
 
     def promote(self, *, is_rehearsal: bool = False) -> None:
         if self.phase == Phase.FOLLOWING and self.switching is not self.leader:
             leader = self.switching = self.leader
             has_retired = self.world.primary.machine.standby.phase == Phase.RETIRED
-            hear = partial(self.hear, None if has_retired else self.progress)
-            looking = self.new_lookout()
+            hear = partial(self.hear, None if has_retired else self.replication)
+            looking = self.new_poller()
             if not is_rehearsal:
-                cast(PrimaryClient, looking.source.client).switching = self.progress
-            made = Switch(
+                cast(PrimaryClient, looking.source.client).switching = self.replication
+            made = Promotion(
                 cast(Any, leader),
                 looking,
-                self.progress,
                 hear,
-                ask_room=lambda: self.room,
+                ask_disks=lambda: self.room,
                 is_rehearsal=is_rehearsal,
             )
             self.guard(made.run)
             if self.switching is leader:
                 self.switching = None
 
-    def hear(self, progress: Progress | None, result: ApiError | float) -> None:
+    def hear(self, replication: Replication | None, result: ApiError | float) -> None:
         """What is said of a promotion is true, unless another member went on with it."""
         assert isinstance(result, float) or "AssertionError" not in result.message, result
         assert VOID.message not in str(result), "that tells an operator nothing"
-        assert progress is None or not progress.is_promoting
-        if progress is self.progress:
+        assert replication is None or replication.state.stage is Stage.IDLE
+        if replication is self.replication:
             self.check_cut_off()
         if isinstance(result, ApiError) and result.code == Code.UNAVAILABLE:
             assert "may still take over" in result.message, result.message
@@ -364,12 +369,14 @@ class Standby:
             assert "took over already" in result.message, result.message
         if isinstance(result, float):
             assert self.phase == Phase.PRIMARY
-            is_doubted = result > 0 and progress is not None and progress.is_doubted
+            is_doubted = (
+                result > 0 and replication is not None and not replication.state.is_verified
+            )
             assert not is_doubted, "the primary may have had another history"
             primary = self.world.primary
             if not self.world.is_etcd and primary.machine.standby.phase == Phase.PRIMARY:
                 assert not primary.has_late_expiry, "the old primary's revision runs on"
-        elif self.progress is progress and "not promoted" in result.message:
+        elif self.replication is replication and "not promoted" in result.message:
             theirs, ours = self.world.primary.machine.standby, self.cluster.machine.standby
             assert (theirs.phase, theirs.number) != (Phase.RETIRED, ours.hand_over), result.message
 
@@ -387,9 +394,9 @@ class Standby:
         cluster, alarms = self.cluster, self.world.primary.machine.alarms.active
         names = list_names(cast(Any, cluster))
         if any(etcd_stop.is_mark_of(mark, cluster.cluster_id, names) for mark, _ in alarms):
-            later = copy.copy(self.progress)
-            later.silence, has_switched = "refused", bool(cluster.machine.standby.token)
-            told = later.find_problem(self.world.now_s + TIMEOUT_S, has_switched=has_switched)
+            later = self.replication.state.poll_failed("refused")
+            has_switched = bool(cluster.machine.standby.token)
+            told = later.describe_problem(self.world.now_s + TIMEOUT_S, has_switched=has_switched)
             assert later.retirement or "load balancer" in told, "nobody takes writes, and why?"
 
 
@@ -418,7 +425,7 @@ class World:
         self.had_rival = False
         self.answering: Iterator[Cluster] = iter(())
         """Who is at the primary's address for each of the next calls; the last one stays."""
-        self.part = Following(cast(Any, self.primary), lambda: self.now_s)
+        self.part = make_standby(cast(Any, self.primary), lambda: self.now_s)
         other = self.chance.choice([2, 3])  # founded with the default peer URL, both have one ID
         self.is_quiet = False
         self.standbys = [
@@ -661,7 +668,7 @@ class World:
         self.is_quiet = True
         self.set_rival(m.AlarmAction.DEACTIVATE)
         for standby in self.standbys:
-            standby.room = Room()
+            standby.room = DiskSpace()
         while self.paused:
             self.paused.pop().resume()
         for standby in self.standbys * 2:
@@ -693,5 +700,5 @@ class World:
             assert self.primary.obeyed == {m.AlarmType.CORRUPT}, "it takes deletions again"
         for standby in self.standbys:
             if standby.phase == Phase.FOLLOWING:
-                is_told = bool(standby.progress.problem)
+                is_told = bool(standby.replication.state.problem)
                 assert is_told == self.promotions, "its data is old, and it is silent"

@@ -26,7 +26,7 @@ from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.upkeep import Upkeep
 from raftkv.replica.state.standby import HOLDS_DATA, START_ANEW
-from raftkv.server.following import follower, lookout, switch
+from raftkv.replication import poller, promotion, replicator
 from raftkvctl.cluster import diagnosis
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member
@@ -242,13 +242,13 @@ def test_nor_is_one_that_a_wrong_secret_keeps_from_following(option, part, level
 @pytest.mark.parametrize(
     "said",
     [
-        switch.FULL,
-        lookout.FOREIGN,
-        lookout.NO_SUCCESSOR,
-        lookout.TWIN,
-        follower.BOTH_RETIRED,
-        follower.DATA_LOST,
-        follower.NO_SUCCESSOR,
+        promotion.FULL,
+        poller.FOREIGN,
+        poller.NO_SUCCESSOR,
+        poller.TWIN,
+        replicator.BOTH_RETIRED,
+        replicator.DATA_LOST,
+        replicator.NO_SUCCESSOR,
         START_ANEW,
         HOLDS_DATA.message,
         "is --follow-trusted-ca-file its authority",
@@ -262,7 +262,7 @@ def test_advice_of_the_engine_names_options_and_actions_instead_of_flags(said):
     assert "option " in text or "action promote with force=true" in text
 
 
-@pytest.mark.parametrize("said", [switch.ETCD_LEFT, lookout.MARKED, follower.DATA_LOST])
+@pytest.mark.parametrize("said", [promotion.ETCD_LEFT, poller.MARKED, replicator.DATA_LOST])
 def test_advice_for_a_stopped_etcd_names_the_action(said):
     assert "the action alarm-disarm" in cluster_view.reword(said)
 

@@ -12,9 +12,9 @@ from etcdwire import messages as m
 from etcdwire.errors import TOO_MANY_REQUESTS, Code
 from kvclient import Client, RequestError, Watch
 from kvclient.aio import AsyncClient
-from raftkv.server.following.course import NewCopyNeeded
-from raftkv.server.following.source import Source
-from raftkv.server.settings.following import FollowSettings
+from raftkv.replication.full_copy import NewCopyNeeded
+from raftkv.replication.settings import FollowSettings
+from raftkv.replication.source import Source
 from tests.kit.strict_server import Line, StrictServer
 
 TOO_LARGE = "trying to send message larger than max (2202583396 vs. 2147483647)"
@@ -93,5 +93,5 @@ def test_a_standby_makes_a_copy_instead() -> None:
     with Etcd(TOO_LARGE) as server:
         source = Source(FollowSettings((server.url,)))
         with closing(source.client), pytest.raises(NewCopyNeeded, match="too large"):
-            next(source.changes(7, lambda: False))
+            next(source.changes(7))
     assert server.asked == [False]

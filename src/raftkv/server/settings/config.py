@@ -10,12 +10,13 @@ from etcdwire.data_classes import frozen
 from raftkv.auth.passwords import COST_MAX, COST_MIN
 from raftkv.member_ids import founding_member_id
 from raftkv.replica.members.membership import TEXT_BYTES_MAX
+from raftkv.replication.settings import FollowSettings
 from raftkv.server.settings.audit_settings import AuditSettings, read_audit_settings
 from raftkv.server.settings.auth_token import read_auth_token
 from raftkv.server.settings.client_policy import ClientPolicy, read_client_policy
 from raftkv.server.settings.flag_values import ConfigError, parse_duration_s, unquote
 from raftkv.server.settings.flags import RawConfig
-from raftkv.server.settings.following import FollowSettings, read_following
+from raftkv.server.settings.following import read_following
 from raftkv.server.settings.log_place import describe_misplaced_log
 from raftkv.server.settings.workers_count import count_cores, read_workers_count
 from raftkv.store.upkeep.auto_compaction import Mode

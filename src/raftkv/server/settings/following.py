@@ -2,21 +2,9 @@
 
 from __future__ import annotations
 
-from etcdwire.data_classes import frozen
+from raftkv.replication.settings import FollowSettings
 from raftkv.server.settings.flag_values import ConfigError
 from raftkv.server.settings.flags import RawConfig
-
-
-@frozen
-class FollowSettings:
-    """Without endpoints this cluster follows none."""
-
-    endpoints: tuple[str, ...] = ()
-    ca_file: str = ""
-    cert_file: str = ""
-    key_file: str = ""
-    user: str = ""
-    password_file: str = ""
 
 
 def read_following(raw: RawConfig) -> FollowSettings:

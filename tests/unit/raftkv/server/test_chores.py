@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import (
     CommandKind,
     decode_expire,
@@ -16,7 +17,7 @@ from raftkv.replica.codecs.commands import (
 )
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.standby import Phase, StandbyState
-from raftkv.server.chores import Chores, OwnWaiter
+from raftkv.server.chores import Chores
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkv.store.v2.errors import RAFT_INTERNAL, V2Error

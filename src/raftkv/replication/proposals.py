@@ -1,0 +1,199 @@
+"""Commands of a thread on their way through the log: some at a time, in order."""
+
+from __future__ import annotations
+
+import asyncio
+import queue
+import threading
+from collections.abc import Callable
+from typing import Final, Protocol, TypeVar
+
+from raftkv.api.host import Host
+from raftkv.api.waiters import OwnWaiter
+from raftkv.replica.effects import Rejected
+from raftkv.replica.state.standby import StandbyCommand, StandbyOp, encode_standby
+
+WINDOW: Final = 4
+"""Enough that the next ones are read while these are replicated."""
+ALONE_BYTES: Final = 16 << 20
+"""The next one waits for one that is larger: a leader takes only so much at once."""
+ANSWER_TIMEOUT_S: Final = 30.0
+NOT_LEADING: Final = "another member leads now"
+STOPPED: Final = "this member follows no more"
+DISK_FULL: Final = "the standby's disk is full: free space there, and it catches up by itself"
+T = TypeVar("T")
+
+
+class LoopHost(Host, Protocol):
+    """A member, and the loop that it runs on."""
+
+    loop: asyncio.AbstractEventLoop
+
+    @property
+    def is_swamped(self) -> bool:
+        """Whether so much waits in memory for space that nothing should be added."""
+
+
+class NotAppliedError(Exception):
+    """A command was refused or lost; says why."""
+
+
+def ask_loop(host: LoopHost, question: Callable[[], T]) -> T:
+    """What a function returns that may only run on the loop.
+
+    Raises:
+        NotAppliedError: the loop does not answer: the member stops.
+    """
+    answer: queue.SimpleQueue[T] = queue.SimpleQueue()
+    try:
+        host.loop.call_soon_threadsafe(lambda: answer.put(question()))
+        return answer.get(timeout=ANSWER_TIMEOUT_S)
+    except (RuntimeError, queue.Empty):
+        raise NotAppliedError("the member is stopping") from None
+
+
+def list_client_urls(host: LoopHost) -> list[str]:
+    """Where clients reach this cluster. This tells standbys apart that have the same ID."""
+    return [url for member in host.membership.members.values() for url in member.client_urls]
+
+
+def list_names(host: LoopHost) -> list[str]:
+    """The same with its token, which also tells those apart that have the same URLs."""
+    return [*list_client_urls(host), str(host.machine.standby.token)]
+
+
+def is_successor(urls: list[str], successor: str) -> bool:
+    """Whether the successor that a primary names is the cluster with these client URLs."""
+    return not set(urls).isdisjoint(successor.split(","))
+
+
+def confirm_leadership(host: LoopHost) -> None:
+    """Wait until whatever was proposed before, here or by a former leader, is applied or lost.
+
+    An entry that does nothing shows it: it comes behind them, and commits only for a leader.
+
+    Raises:
+        NotAppliedError: this member does not lead, or not any more.
+    """
+    answer: queue.SimpleQueue[bool] = queue.SimpleQueue()
+    nothing = encode_standby(StandbyCommand(StandbyOp.ROWS))  # void: each copy has a number
+
+    def ask() -> None:
+        term = host.term
+
+        def applied(_: object) -> None:  # perhaps by way of another leader
+            answer.put(host.leader_id == host.member_id and host.term == term)
+
+        if host.leader_id == host.member_id:
+            host.propose(nothing, _Waiter(applied, lambda: answer.put(False)))
+        else:
+            answer.put(False)
+
+    try:
+        host.loop.call_soon_threadsafe(ask)
+        is_leader = answer.get(timeout=ANSWER_TIMEOUT_S)
+    except (RuntimeError, queue.Empty):
+        is_leader = False
+    if not is_leader:
+        raise NotAppliedError(NOT_LEADING)
+
+
+class Proposals:
+    """Commands that no later one may overtake: once one fails, no other is taken.
+
+    Only a leader proposes: what it had under way when it was replaced comes before anything that its
+    successor does, or never.
+    """
+
+    def __init__(
+        self, host: LoopHost, failed: Callable[[], None] = lambda: None, term: int | None = None
+    ) -> None:
+        """Begin nothing yet.
+
+        Args:
+            host: the member.
+            failed: is called on the loop: perhaps the thread waits for something else.
+            term: the only one in which to propose; None for any that this member leads.
+        """
+        self._host = host
+        self._term = term
+        self._failed = failed
+        self._room = threading.Semaphore(WINDOW)
+        self._error = ""
+        self._result: tuple[int, bytes] = (0, b"")
+
+    def submit(self, command: bytes) -> None:
+        """Propose, once there is room.
+
+        Raises:
+            NotAppliedError: an earlier one was not applied.
+        """
+        self._wait()
+        waiter = _Waiter(self._settle)
+        try:
+            self._host.loop.call_soon_threadsafe(self._propose, command, waiter)
+        except RuntimeError:
+            raise NotAppliedError("the member is stopping") from None
+        if len(command) > ALONE_BYTES:
+            self.finish()
+
+    def _propose(self, command: bytes, waiter: _Waiter) -> None:
+        host = self._host
+        if self._error or host.is_swamped:
+            self._settle(self._error or DISK_FULL)
+        elif host.leader_id == host.member_id and self._term in (None, host.term):
+            host.propose(command, waiter)
+        else:
+            self._settle(NOT_LEADING)
+
+    def finish(self) -> tuple[int, bytes]:
+        """Wait for all; the result of the last one.
+
+        Raises:
+            NotAppliedError: one was not applied.
+        """
+        for _ in range(WINDOW):
+            self._wait()
+        for _ in range(WINDOW):
+            self._room.release()
+        return self._result
+
+    def _wait(self) -> None:
+        if not self._room.acquire(timeout=ANSWER_TIMEOUT_S):
+            raise self._explain("the cluster does not take what it should follow")
+        if self._error:
+            raise self._explain(self._error)
+
+    def _explain(self, reason: str) -> NotAppliedError:
+        """A command that waits for space in the log is given up as if its leader were gone."""
+        return NotAppliedError(DISK_FULL if self._host.is_disk_full else reason)
+
+    def _settle(self, result: object) -> None:
+        if isinstance(result, tuple):
+            self._result = result
+        elif not self._error:
+            self._error = str(result)
+            self._failed()
+        self._room.release()
+
+
+class _Waiter(OwnWaiter):
+    """One command, for which no client waits."""
+
+    def __init__(
+        self, settle: Callable[[object], None], lost: Callable[[], None] | None = None
+    ) -> None:
+        super().__init__()
+        self._settle = settle
+        self._lost = lost
+
+    def applied(self, result: object) -> None:
+        """It was applied, or refused in the log."""
+        self._settle(result)
+
+    def rejected(self, rejection: Rejected) -> None:
+        """It may never be applied."""
+        if self._lost is not None:
+            self._lost()
+        else:
+            self._settle(rejection.reason.value)

@@ -1,0 +1,275 @@
+"""Comparison of all rows with the primary's, after a time in which it may have been replaced.
+
+The revision that comes again on a new connection shows most other histories, but not all: a heartbeat,
+or the last step of a script, is the same in both.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final, TypeVar
+
+from etcdwire import messages as m
+from etcdwire.changes.rows import REVISION_SHIFT, key_of, origin_of
+from etcdwire.errors import ApiError
+from etcdwire.protobuf import Message, decode
+from kvclient import KvClientError, RequestError
+from kvclient.archive.histories import Evidence, Verdict, compare_histories
+from kvclient.archive.phases import read_status
+from kvclient.errors import is_compacted
+from raftkv.replication.backoff import Backoff
+from raftkv.replication.proposals import LoopHost, NotAppliedError, ask_loop
+from raftkv.replication.source import Source
+from raftkv.replication.state import State
+from raftkv.replication.tasks import Replication
+from raftkv.store.upkeep.hashes import KeyValueHash
+
+PAUSE_S: Final = 0.2
+PAUSE_MAX_S: Final = 60.0
+ANSWER_S: Final = 1800.0
+"""For a hash the primary reads all its rows, and one page may bring all its data over a slow link."""
+PAGE_KEYS: Final = 1000
+COUNT_KEYS: Final = 10_000
+"""Counted in one turn of the loop: some milliseconds."""
+SEARCH_ROWS: Final = 1000
+SEARCH_BYTES: Final = 4 << 20
+"""The same for rows that are read."""
+BOUNDS_BYTES_MAX: Final = 400_000
+"""The first key and the end of a range fit into any server's request limit."""
+_ALL: Final = b"\0"
+_HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
+_RANGE: Final = b"/etcdserverpb.KV/Range"
+_Answer = TypeVar("_Answer", bound=Message)
+_Misfit = tuple[bytes, int, bytes | None]
+"""A key, the revision of its change, and the row that it had before, if it existed."""
+_LOG: Final = logging.getLogger("raftkv.following")
+
+
+def count_keys_here(host: LoopHost, revision: int) -> int:
+    """How many the standby has at a revision, one slice in each turn of the loop.
+
+    Raises:
+        NotAppliedError: it has that revision no more.
+    """
+
+    def count_slice(first: bytes) -> tuple[int, bytes | None] | None:
+        kv = host.machine.kv
+        try:
+            kv.check_revision(revision)
+        except ApiError:
+            return None
+        return kv.count_from(first, _ALL, revision, COUNT_KEYS)
+
+    total = 0
+    key: bytes | None = _ALL
+    while key is not None:
+        found = ask_loop(host, partial(count_slice, key))
+        if found is None:
+            raise NotAppliedError("the rows here have changed")
+        total, key = total + found[0], found[1]
+    return total
+
+
+def _follows_on(row_id: int, row: bytes, previous: bytes | None) -> bool:
+    """Whether a row can be the next change of a key that had this row, or did not exist."""
+    if row_id & 1:
+        return previous is not None
+    if previous is None:  # ``etcdctl migrate`` gives a first version an earlier create revision
+        return origin_of(row)[1] == 1
+    created, version = origin_of(previous)
+    return origin_of(row) == (created, version + 1)
+
+
+def find_misfits(
+    host: LoopHost, after: int, revision: int, is_over: Callable[[], bool]
+) -> Iterator[_Misfit]:
+    """Changes, between two revisions, that do not follow on what the standby had of their keys.
+
+    Then a deletion is missing, or the change is of another history, which the present keys do not show. And
+    the index of a member of an earlier release counts on from the former version.
+
+    Raises:
+        NotAppliedError: it has those revisions no more, or ``is_over`` said so.
+    """
+    end = revision + 1 << REVISION_SHIFT
+
+    def search_slice(first: int) -> tuple[_Misfit | None, int] | None:
+        kv, size_bytes = host.machine.kv, 0
+        if kv.refusal is not None or kv.compact_revision > after:
+            return None
+        for count, (row_id, row) in enumerate(kv.rows_from(first)):
+            if row_id >= end or count >= SEARCH_ROWS or size_bytes >= SEARCH_BYTES:
+                return None, row_id
+            previous_id = kv.previous_id(key_of(row), row_id)
+            previous = kv.row(previous_id) if previous_id else None
+            if not _follows_on(row_id, row, previous):
+                return (key_of(row), row_id >> REVISION_SHIFT, previous), row_id + 1
+            size_bytes += len(row) + len(previous or b"")
+        return None, end
+
+    next_id = after + 1 << REVISION_SHIFT
+    while next_id < end:
+        found = ask_loop(host, partial(search_slice, next_id))
+        if found is None or is_over():
+            raise NotAppliedError("the rows here have changed, or it was stopped")
+        misfit, next_id = found
+        if misfit is not None:
+            yield misfit
+
+
+def _compare(
+    revision: int, ours: object, header: m.ResponseHeader | None, theirs: object
+) -> Verdict:
+    """A member that served ``revision`` has it, whatever its header says."""
+    latest = max(header.revision if header else 0, revision)
+    source = Evidence(revision=latest, content=theirs)
+    return compare_histories(Evidence(revision=revision, content=ours), source)
+
+
+def verify(
+    host: LoopHost, source: Source, replication: Replication, number: int, epoch: int
+) -> None:
+    """Compare a copy with the primary until the result is known, or the epoch is over."""
+
+    def is_over() -> bool:
+        return replication.stopped.is_set() or replication.state.epoch != epoch
+
+    comparison = Comparison(host, source, is_over, ANSWER_S)
+    backoff, pause_s = Backoff(2 * PAUSE_S, PAUSE_MAX_S), PAUSE_S
+    with source.client:
+        while not (replication.stopped.wait(pause_s) or is_over()):
+            began_s = time.monotonic()
+            if began_s < replication.state.trusted_at_s:
+                continue  # the repeated revision reveals most forks for free
+            try:
+                verdict = comparison.run()
+            except (KvClientError, NotAppliedError, OSError) as error:
+                _LOG.debug("comparing with the primary: %s", error)
+                source.recover(error)
+                pause_s = backoff.fail(time.monotonic(), took_s=time.monotonic() - began_s)
+                continue
+            if verdict.is_verified:
+                replication.send(State.verified, epoch)
+            elif not is_over():
+                _LOG.warning("the primary %s", verdict.reason)
+                replication.report_fork(number, f"the primary {verdict.reason}")
+            return
+
+
+class Comparison:
+    """Gathers the evidence that decides whether the primary has the standby's history."""
+
+    def __init__(
+        self, host: LoopHost, source: Source, is_over: Callable[[], bool], answer_s: float
+    ) -> None:
+        """``answer_s``: how long a hash or a page of keys may take to arrive."""
+        self._host = host
+        self._source = source
+        self._is_over = is_over
+        self._answer_s = answer_s
+
+    def run(self) -> Verdict:
+        """Return a verdict other than unknown.
+
+        Raises:
+            NotAppliedError: the two have different compactions at the moment, or ``is_over`` said so.
+        """
+        source, host = self._source, self._host
+        compacted = max(ask_loop(host, lambda: host.machine.kv.compact_revision), 0)
+        if compacted > 1 and not source.has_compacted(compacted - 1):
+            return compare_histories(Evidence(oldest=compacted), Evidence(oldest=compacted - 1))
+        if read_status(source.client) is None:
+            return self._compare_keys(compacted)  # an etcd may take no writes while it hashes
+        if source.find_compacted(compacted) > compacted:
+            raise NotAppliedError("a compaction is not here yet")
+        ours = self._hash_here()
+        theirs = self._ask(_HASH, m.HashKVRequest(ours.revision), m.HashKVResponse)
+        # A compaction at revision 1 removes no row, so no poll finds it and no hash shows it.
+        if max(theirs.compact_revision, 1) != max(ours.compact_revision, 1):
+            raise NotAppliedError("a compaction came between")
+        return _compare(ours.revision, ours.value, theirs.header, theirs.hash)
+
+    def _ask(self, path: bytes, request: Message, response: type[_Answer]) -> _Answer:
+        """Ask only the member that has just answered: several would share the time, and each read all."""
+        client = self._source.client
+        endpoint = client.preferred_endpoint
+        return client.call(path, request, response, endpoint=endpoint, timeout_s=self._answer_s)
+
+    def _compare_keys(self, compacted: int) -> Verdict:
+        """Compare all keys of the current revision, page by page.
+
+        Each request names the end of its page, because etcd counts all keys up to the end.
+        """
+        revision = ask_loop(self._host, lambda: self._host.machine.kv.revision)
+        first = _ALL
+        while True:
+            ours, end = self._read_page(first, revision)
+            bound = end if len(first) + len(end) <= BOUNDS_BYTES_MAX else _ALL
+            request = m.RangeRequest(first, bound, len(ours) + 1, revision)
+            page = self._ask(_RANGE, request, m.RangeResponse)
+            theirs = [one for one in page.kvs if end == _ALL or one.key < end]
+            verdict = _compare(revision, ours, page.header, theirs)
+            if verdict.is_forked:
+                return verdict
+            if end == _ALL:
+                break
+            first = end
+        # Changes since the break may have overwritten every key that differed. The primary's own
+        # history can have misfits too: ``etcdctl migrate`` writes over and beside a key's rows.
+        for key, changed, row in find_misfits(self._host, compacted, revision, self._is_over):
+            ours = [decode(m.KeyValue, row)] if row else []
+            before = _compare(revision, ours, None, self._read_key(key, changed - 1))
+            if before.is_forked:
+                return before
+        return verdict
+
+    def _read_key(self, key: bytes, revision: int) -> list[m.KeyValue] | str:
+        """A compacted revision cannot explain a misfit, so it equals no list of rows."""
+        try:
+            return self._ask(_RANGE, m.RangeRequest(key, revision=revision), m.RangeResponse).kvs
+        except RequestError as error:
+            if not is_compacted(error):
+                raise
+            return "compacted"
+
+    def _read_page(self, first: bytes, revision: int) -> tuple[list[m.KeyValue], bytes]:
+        """Return the standby's keys from ``first`` on, and the end of their range."""
+
+        def read() -> tuple[list[bytes], bytes] | None:
+            kv, rows, size_bytes = self._host.machine.kv, list[bytes](), 0
+            try:
+                kv.check_revision(revision)
+            except ApiError:
+                return None
+            found = kv.visible_from(first, _ALL, revision, PAGE_KEYS + 1)
+            for count, (key, row_id) in enumerate(found):
+                if count == PAGE_KEYS or size_bytes >= SEARCH_BYTES:
+                    return rows, key
+                if row_id:
+                    rows.append(kv.row(row_id))
+                    size_bytes += len(rows[-1])
+            return rows, _ALL
+
+        page = ask_loop(self._host, read)
+        if page is None or self._is_over():
+            raise NotAppliedError("the rows here have changed, or it was stopped")
+        return [decode(m.KeyValue, row) for row in page[0]], page[1]
+
+    def _hash_here(self) -> KeyValueHash:
+        """``HashKV`` of the present revision, one slice in each turn of the loop."""
+        host = self._host
+        work = ask_loop(host, lambda: KeyValueHash(host.machine.kv, host.machine.kv.revision))
+
+        def step() -> bool | None:
+            try:
+                return work.step() if work.is_of(host.machine.kv) else None
+            except ApiError:
+                return None
+
+        while not (is_done := ask_loop(host, step)):
+            if is_done is None or self._is_over():
+                raise NotAppliedError("the rows here have changed, or it was stopped")
+        return work
