@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,9 @@ from raftkv.disk_answers import RESERVE_BYTES, allocate, free_bytes, has_room, s
 NAME: Final = "reserve"
 LEAST_BYTES: Final = RESERVE_BYTES // 4
 """A disk with less is as good as full."""
+_BLOCK_BYTES: Final = 512
+"""The unit of `st_blocks`."""
+_CHUNK_BYTES: Final = 1 << 20
 _LOG: Final = logging.getLogger("raftkv.space")
 
 
@@ -47,7 +51,7 @@ class Space:
         """Make sure that all reserves are there; whether that was possible."""
         for file in self._files:
             try:
-                allocate(file, RESERVE_BYTES)
+                _reserve(file)
             except OSError as error:
                 file.unlink(missing_ok=True)
                 if not says_full(error):
@@ -92,6 +96,15 @@ class Space:
     def _has_room(self) -> bool:
         """Twice the reserve: taking it must not fill the disk at once."""
         return all(has_room(file.parent, 2 * RESERVE_BYTES) for file in self._files)
+
+
+def _reserve(file: Path) -> None:
+    """ZFS only checks that an allocation would fit, and stores no zeros. Random bytes take room."""
+    allocate(file, RESERVE_BYTES)
+    if file.stat().st_blocks * _BLOCK_BYTES < RESERVE_BYTES // 2:
+        with file.open("r+b") as stream:
+            for _ in range(RESERVE_BYTES // _CHUNK_BYTES):
+                stream.write(os.urandom(_CHUNK_BYTES))
 
 
 def make_room(directories: Iterable[Path]) -> None:
