@@ -152,5 +152,5 @@ def list_advertised(juju: jubilant.Juju, unit: str) -> list[str]:
 def reaches(juju: jubilant.Juju, unit: str, revision: int) -> bool:
     """Whether a restore could go as far as a revision."""
     listed = juju.run(unit, "list-snapshots").results.get("restorable", "")
-    found = re.search(r"\(revision (\d+)\)$", listed)
+    found = re.search(r"\(revision (\d+)\)(\nnot by time.*)*$", listed)
     return found is not None and int(found[1]) >= revision

@@ -784,7 +784,7 @@ def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, s
         raise NeedsOperator("name that revision to go there")
 
     b.engine.replay_changes = refuse
-    with pytest.raises(testing.ActionFailed, match=r"name that revision.*keep time= beside"):
+    with pytest.raises(testing.ActionFailed, match=r"name that revision.* (keep|with) time="):
         act(b, state, "restore", time=format_time(NOON + second))
 
 
@@ -865,7 +865,9 @@ def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
     rebuild(store, 30, (31, 70))
     b.engine.store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"] == (
-        f"2026-01-02 (revision 5) to {format_time(NOON + 70)} (revision 70)"
+        f"2026-01-02 (revision 5) to {format_time(NOON + 70)} (revision 70)\n"
+        f"not by time: after {format_time(NOON + 30)} and up to {format_time(NOON + 60)}, "
+        "because of a rebuild"
     )
 
 

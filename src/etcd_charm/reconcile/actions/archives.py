@@ -24,6 +24,7 @@ KEEP_TIME: Final = "another history may have the same revisions, so keep time= b
 BEFORE_RESTORE: Final = (
     "these changes are from before a restore, and those after it need a snapshot from after it"
 )
+GAP: Final = "not by time: after {} and up to {}, because of a rebuild"
 UNCHECKED: Final = (
     "whether {} and the changes after it are of the same history could not be checked: that matters "
     "only if the cluster lost changes after this snapshot"
@@ -58,9 +59,15 @@ class Past:
         if archive is None:
             return {}
         found: dict[tuple[str, int], list[Restorable]] = {}
-        for one in archive.list_restorable(self._kept, read_present(self._charm)):
+        present = read_present(self._charm)
+        for one in archive.list_restorable(self._kept, present):
             found.setdefault((one.history, one.last_revision), []).insert(0, one)
         lines = [line for same_end in found.values() for line in _describe(archive, same_end)]
+        oldest = (same_end[0] for same_end in found.values())
+        rebuilt = [one.base for one in oldest if one.history != one.base.history]
+        continued = archive.list_continued(self._kept, present=present) if rebuilt else []
+        gaps = (gap for base in rebuilt for gap in archive.list_gaps(continued, base))
+        lines += dict.fromkeys(GAP.format(gap.after, gap.until) for gap in gaps)
         return {"restorable": "\n".join(lines)} if lines else {}
 
     @contextmanager

@@ -86,6 +86,12 @@ class Base:
         """The later of both times, for where no change bears one out: either clock may be behind."""
         return max(self.made_at, self.named_at)
 
+    @property
+    def cluster(self) -> str:
+        """The ID of its cluster; each restore makes a new one."""
+        own = parse_history(self.history)
+        return own.cluster if own else self.history
+
     def is_part_of(self, history: str, known: Collection[str]) -> bool:
         """Whether a history has all its changes."""
         shared = list_shared(history, known).get(self.history, 0)
@@ -139,6 +145,35 @@ class Restorable:
         has_snapshot = self.history == base.history and base.taken_by < format_time(second)
         has_begun = has_snapshot or (own is not None and own.begun_s < second)
         return has_begun and (not self.ended_s or second <= self.ended_s)
+
+
+@frozen
+class Gap:
+    """Times around a rebuild for which the archive does not know the revision."""
+
+    base: Base
+    revision: int
+    """The last one that was archived before."""
+    after: str
+    until: str
+    """The gap excludes `after` and includes this time."""
+
+    def explain(self, second: int) -> str:
+        """Return why a time is refused, and what can be restored instead."""
+        if self.revision <= self.base.revision:
+            return describe_unchanged(self.base, second)
+        return (
+            f"{format_time(second)} is after the last archived change, revision {self.revision} of "
+            f'{self.after}, from before a rebuild: name that revision, with time="{self.after}"'
+        )
+
+
+def describe_unchanged(base: Base, second: int) -> str:
+    """Return why a time after a snapshot is refused if no archived change leads there."""
+    return (
+        f"the bucket has no dated changes from the snapshot of {base.made_at} to {format_time(second)}: "
+        f"{SEE_RESTORABLE}; id={base.snapshot_id} alone restores that snapshot"
+    )
 
 
 def list_distinct(continued: Sequence[Restorable]) -> list[Restorable]:

@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import IO, Final
 
@@ -28,10 +28,12 @@ from etcd_charm.workload.archives.choice import (
     NO_SNAPSHOT,
     UNKNOWN,
     Base,
+    Gap,
     Point,
     Present,
     Restorable,
     demand_one_pass,
+    describe_unchanged,
     list_candidates,
     list_distinct,
 )
@@ -320,10 +322,56 @@ class ArchiveStore:
             NeedsOperator: there is none.
         """
         continued = self.list_continued(kept, point.snapshot_id, present)
+        if point.revision:
+            return list_candidates(continued, point)[0]
+        when = format_time(point.second)
+        bases = (one.base for one in continued if point.snapshot_id in ("", one.base.snapshot_id))
+        newest = next((base for base in bases if base.taken_by < when), None)
+        for gap in self.list_gaps(continued, newest) if newest else ():
+            if gap.after < when <= gap.until:
+                raise NeedsOperator(gap.explain(point.second))
         for one in list_candidates(continued, point):
-            if point.revision or not self.has_changes_of(one, point.second):
-                return one
+            if self.has_changes_of(one, point.second):
+                continue
+            # The bucket does not record when a restore ended a cluster, but a later snapshot tells.
+            is_other = newest is not None and newest.cluster != one.base.cluster
+            if newest and is_other and self.read_end(one).last_second < point.second:
+                raise NeedsOperator(describe_unchanged(newest, point.second))
+            return one
         raise NeedsOperator(NO_SNAPSHOT)
+
+    def list_gaps(self, continued: Sequence[Restorable], base: Base) -> list[Gap]:
+        """Return the times after a snapshot that cannot be restored because of a rebuild.
+
+        Both `restorable` and `time=` go by this. A gap begins at the last archived change, because
+        the rebuild may have lost later ones. It ends when the next history's archiver has caught up.
+        """
+        gaps: dict[str, Gap] = {}
+        histories = [one for one in continued if one.base == base]
+        for number, (one, later) in enumerate(pairwise(histories), start=1):
+            shared = list_shared(later.history, [one.history]).get(one.history, 0)
+            first = max(base.revision, min(shared, one.last_revision)) + 1
+            if all(entry.last_revision < first for entry in histories[number:]):
+                continue  # the archive ends there
+            after = base.taken_by
+            if one.last_revision > base.revision:
+                last = self._read_moments_from(one, one.last_revision)
+                if not last:
+                    continue
+                after = format_time(last[0].second)
+            late = takewhile(lambda moment: moment.is_late, self._read_moments_from(later, first))
+            until = format_time(max((one.ended_s, *(moment.second for moment in late))))
+            if after < until:
+                gaps[after] = Gap(base, one.last_revision, after, until)
+        return list(gaps.values())
+
+    def _read_moments_from(self, found: Restorable, revision: int) -> list[Moment]:
+        """Return the moments from a revision to the end of its segment; none if that is unreadable."""
+        span = next((span for span in found.chain if span.last >= revision), None)
+        with suppress(NeedsOperator):  # joined meanwhile
+            if span and (segment := self._read_segment(found.segments[span])):
+                return [moment for moment in segment.moments if moment.revision >= revision]
+        return []
 
     def has_changes_of(self, found: Restorable, second: int) -> bool:
         """Whether the archive shows that a snapshot may have changes of a second, or later ones.
