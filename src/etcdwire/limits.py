@@ -1,5 +1,9 @@
-"""Limits of fast paths and caches; read at each use, so a test may choose others."""
+"""Limits. Those of fast paths and caches are read at each use, so a test may choose others."""
 
+from typing import Final
+
+GRPC_OVERHEAD_BYTES: Final = 512 << 10
+"""etcd's allowance above the request limit, beyond which gRPC itself refuses a message."""
 TXN_BYTES_MAX = 2048
 """Longer transactions are decoded in the plain way. Never larger: sizes have two bytes there."""
 TEXTS_MAX = 4096

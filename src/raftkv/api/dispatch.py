@@ -15,18 +15,16 @@ from typing import Final, Protocol
 
 from etcdwire.errors import NO_LEADER, ApiError, Code, internal_error
 from etcdwire.protobuf import DecodeError
-from raftkv.api.access import GuardedCall, Method, admit, caller_of
+from raftkv.api.access import GuardedCall, Level, Method, admit, caller_of
 from raftkv.api.audit.calls import audit, audit_messages, sender_of
 from raftkv.api.audit.lines import NO_SENDER, PUT, Sender
 from raftkv.api.audit.puts import AuditedPut
 from raftkv.api.calls import Call, OutStream, StreamHandler, undecodable
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Outcome, TimedOutcome
-from raftkv.api.services import Streamed, Unary
+from raftkv.api.services import TXN_PATH, Streamed, Unary
 from raftkv.values import NO_MEMBER
 
-GRPC_OVERHEAD_BYTES: Final = 512 << 10
-"""etcd's allowance above the request limit, beyond which gRPC itself refuses a message."""
 _LOG: Final = logging.getLogger("raftkv.api")
 
 Metadata = dict[bytes, bytes]
@@ -123,12 +121,12 @@ class Dispatcher:
         except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
             stream.finish(_to_api_error(error, method.path))
             return None
-        handle = partial(_handle, handler, stream, method.path)
+        handle, level = partial(_handle, handler, stream, method.path), method.level
 
-        def authorize(message: bytes) -> None:
-            admit(host, caller, method.level, partial(handle, message), stream.finish)
+        def authorize(level: Level, message: bytes) -> None:
+            admit(host, caller, level, partial(handle, message), stream.finish)
 
-        receive: Callable[[bytes], None] = authorize if method.takes_one else handle
+        receive: Callable[[bytes], None] = handle if level is None else partial(authorize, level)
         if host.audit is not None:
             receive = audit_messages(host, receive, method.path, self.find_sender(metadata))
         return OpenCall(receive, handler)
@@ -173,5 +171,5 @@ def may_batch(host: Host, path: bytes) -> bool:
         or machine.is_guarded
         or host.leader_id == NO_MEMBER
         or host.figures.methods[path].handling is not None
-        or (sink is not None and (sink.reads or path.endswith(b"/Txn")))
+        or (sink is not None and (sink.reads or path == TXN_PATH))
     )

@@ -11,10 +11,11 @@ from typing import Any, Final
 
 from etcdwire import messages as m
 from etcdwire.errors import HTTP_STATUS, ApiError, Code
+from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from etcdwire.protobuf import Message, decode, encode
 from etcdwire.texts.json_v3 import DocumentSplitter, JsonError, dumps, loads, to_json
 from raftkv.api.calls import BodyWriter, GatheredBody, LongCall
-from raftkv.api.dispatch import GRPC_OVERHEAD_BYTES, Dispatcher, OpenCall, too_large
+from raftkv.api.dispatch import Dispatcher, OpenCall, too_large
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import Outcome
 from raftkv.api.pages.http import JSON, AcceptSocket, HttpReply, HttpRequest, method_not_allowed

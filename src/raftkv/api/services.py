@@ -76,8 +76,9 @@ class Streamed:
     response: type[Message]
     open: Callable[[Host, OutStream, Caller], StreamHandler]
     gateway: str
-    level: Level
-    """Checked before the request of a server stream. A bidirectional one checks each request."""
+    level: Level | None
+    """Checked before each request. None if the handler checks the caller together with the keys
+    that a request names: a refused watch, for one, leaves its stream open."""
     takes_one: bool = True
     """Whether only the server streams."""
     is_endless: bool = False
@@ -124,6 +125,7 @@ _ELECTION: Final = b"/v3electionpb.Election/"
 _OPEN, _USER, _ROOT = Level.OPEN, Level.USER, Level.ROOT
 _STATE, _KEYS = Barrier.STATE, Barrier.KEYS
 RANGE_PATH: Final = _KV + b"Range"
+TXN_PATH: Final = _KV + b"Txn"
 RANGE_STREAM_PATH: Final = _KV + b"RangeStream"
 
 # fmt: off
@@ -132,7 +134,7 @@ UNARY: Final = (
     _unary(RANGE_PATH, m.RangeRequest, m.RangeResponse, v3_kv.range_, "/kv/range"),
     _unary(_KV + b"DeleteRange", m.DeleteRangeRequest, m.DeleteRangeResponse,
            v3_kv.delete_range, "/kv/deleterange"),
-    _unary(_KV + b"Txn", m.TxnRequest, m.TxnResponse, v3_kv.txn, "/kv/txn"),
+    _unary(TXN_PATH, m.TxnRequest, m.TxnResponse, v3_kv.txn, "/kv/txn"),
     _unary(_KV + b"Compact", m.CompactionRequest, m.CompactionResponse,
            v3_kv.compact, "/kv/compaction"),
 
@@ -246,12 +248,12 @@ UNARY: Final = (
 )
 _STREAMED: Final = (
     Streamed(b"/etcdserverpb.Watch/Watch", m.WatchRequest, m.WatchResponse,
-             WatchStream, "/watch", _USER, takes_one=False, is_endless=True),
+             WatchStream, "/watch", None, takes_one=False, is_endless=True),
     Streamed(_LEASE + b"LeaseKeepAlive", m.LeaseKeepAliveRequest, m.LeaseKeepAliveResponse,
-             v3_lease.KeepAliveStream, "/lease/keepalive", _USER, takes_one=False),
+             v3_lease.KeepAliveStream, "/lease/keepalive", None, takes_one=False),
     Streamed(_MAINTENANCE + b"Snapshot", m.SnapshotRequest, m.SnapshotResponse,
              SnapshotStream, "/maintenance/snapshot", _ROOT),
-    Streamed(RANGE_STREAM_PATH, m.RangeRequest, m.RangeStreamResponse, RangeStream, "", _USER),
+    Streamed(RANGE_STREAM_PATH, m.RangeRequest, m.RangeStreamResponse, RangeStream, "", None),
     Streamed(_ELECTION + b"Observe", ml.LeaderRequest, ml.LeaderResponse,
              v3_lock.Observation, "/election/observe", _USER, is_endless=True),
     Streamed(grpc_health.SERVICE + b"Watch", grpc_health.HealthCheckRequest,

@@ -11,11 +11,20 @@ from collections.abc import Callable
 from typing import Final
 
 from etcdwire.errors import ApiError
-from raftkv.api.access import Level
-from raftkv.api.audit.lines import AuditSink, Sender, request_of_put
+from raftkv.api.audit.lines import PUT, AuditSink, Sender, request_of_put
 from raftkv.api.calls import BodyWriter, Call, WriteWaiter, note_done, propose_as
 from raftkv.api.host import Host
+from raftkv.api.services import UNARY_BY_PATH
 from raftkv.api.v3.kv import PUT_COMMAND, accept_put
+
+
+def audit_failed_put(
+    sink: AuditSink, message: bytes, sender: Sender, began_s: float, error: ApiError
+) -> None:
+    """Log a put that ended with an error."""
+    failed = request_of_put((b"", 0, sender, began_s, message, b""), time.time())
+    failed.error = error.message
+    sink.note(failed)
 
 
 class AuditedPut:
@@ -23,7 +32,7 @@ class AuditedPut:
 
     __slots__ = ("_call", "began_s", "key", "message", "sender", "sink")
     identity: Final = None
-    level: Final = Level.USER
+    level: Final = UNARY_BY_PATH[PUT].level
 
     def __init__(
         self, call: Call, sink: AuditSink, message: bytes, sender: Sender, began_s: float
@@ -52,10 +61,7 @@ class AuditedPut:
 
     def fail(self, error: ApiError) -> None:
         """Log the error and answer with it."""
-        put = b"", 0, self.sender, self.began_s, self.message, b""
-        failed = request_of_put(put, time.time())
-        failed.error = error.message
-        self.sink.note(failed)
+        audit_failed_put(self.sink, self.message, self.sender, self.began_s, error)
         self._call.fail(error)
 
 

@@ -244,25 +244,16 @@ class RangeStream(StreamHandler):
         request = decode_request(RangeRequest, data)
         check_range(request)
         _check_streamed(request)
+        host, fail = self._host, self._stream.finish
+
+        def authorize() -> None:
+            check = partial(policy.check_range, request=request)
+            admit(host, self._caller, Level.USER, partial(self._begin, request), fail, check=check)
+
         if request.serializable:
-            self._admit(request, self._begin)
-        else:
-            self._admit(request, self._confirm)
-
-    def _admit(self, request: RangeRequest, then: Callable[[RangeRequest], None]) -> None:
-        admit(
-            self._host,
-            self._caller,
-            Level.USER,
-            lambda: then(request),
-            self._stream.finish,
-            check=lambda rights: policy.check_range(rights, request),
-        )
-
-    def _confirm(self, request: RangeRequest) -> None:
-        """Check once more when this member is up to date: rights may be gone, like old values."""
-        admit_again = partial(self._admit, request, self._begin)
-        when_current(self._host, admit_again, self._stream.finish)
+            authorize()
+        else:  # the rights must be as new as the values
+            when_current(host, authorize, fail)
 
     def _begin(self, request: RangeRequest) -> None:
         host, stream = self._host, self._stream

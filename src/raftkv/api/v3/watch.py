@@ -21,7 +21,7 @@ from etcdwire.errors import (
 )
 from etcdwire.http import grpc
 from etcdwire.messages import WatchFilter
-from etcdwire.protobuf import DecodeError, decode_request, encode, encode_varint
+from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
 from raftkv.api.access import (
     PERHAPS_OUTDATED,
@@ -88,7 +88,7 @@ class WatchStream(StreamHandler):
         """Watches that were sent events since the last round of progress notices."""
         self._names: dict[int, str] = {}
         """Watch id to the user that it was opened for; absent where auth was off."""
-        self._early: deque[bytes] = deque()
+        self._early: deque[m.WatchRequest] = deque()
         """Requests that wait because this member may not have applied their login or right yet."""
         self._early_waits = 0
         self._is_waiting = False
@@ -116,14 +116,15 @@ class WatchStream(StreamHandler):
 
     def receive(self, data: bytes) -> None:
         """One WatchRequest."""
+        request = decode_request(m.WatchRequest, data)
         if self._is_waiting:
-            self._early.append(data)
+            self._early.append(request)
         elif self._is_early():
-            self._early.append(data)
+            self._early.append(request)
             self._is_waiting = True
             self._host.call_later(TOKEN_WAIT_S, self._receive_early)
         else:
-            self._handle(data)
+            self._handle(request)
 
     def _is_early(self) -> bool:
         return (
@@ -147,12 +148,7 @@ class WatchStream(StreamHandler):
         while self._early and not self._is_waiting and self._stream.is_open:
             self._handle(self._early.popleft())
 
-    def _handle(self, data: bytes) -> None:
-        try:
-            request = decode_request(m.WatchRequest, data)
-        except DecodeError as error:
-            self._stream.finish(RequestError(Code.INTERNAL, f"grpc: {error}"))
-            return
+    def _handle(self, request: m.WatchRequest) -> None:
         if request.create_request is not None:
             self._create(request.create_request)
         elif request.cancel_request is not None:
@@ -237,7 +233,7 @@ class WatchStream(StreamHandler):
 
     def _put_off(self, request: m.WatchCreateRequest) -> None:
         """Let a request, and all that follow, wait for ``_go_on``."""
-        self._early.appendleft(encode(m.WatchRequest(create_request=request)))
+        self._early.appendleft(m.WatchRequest(create_request=request))
         self._is_waiting = self._is_caught_up = True
 
     def _refuse_stale(

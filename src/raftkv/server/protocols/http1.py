@@ -25,6 +25,7 @@ from etcdwire.http.http1 import (
     read_head,
 )
 from etcdwire.http.websocket import accept_key
+from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from raftkv.api.pages.http import (
     TEXT,
     Feed,
@@ -64,7 +65,7 @@ def find_body_limit(max_request_bytes: int, target: str) -> int:
     The JSON gateway takes every message that gRPC takes, so that both refuse alike. Base64 needs
     four characters for three bytes, and some encoders escape each slash.
     """
-    message_bytes = max_request_bytes + (512 << 10)
+    message_bytes = max_request_bytes + GRPC_OVERHEAD_BYTES
     if target.startswith("/v3"):
         return message_bytes * 8 // 3 + (4 << 10)
     return max(message_bytes, max_request_bytes * 4 // 3 + (4 << 10))
@@ -81,7 +82,7 @@ class Http1Codec:
         self._feeds = feeds
         self._plane = plane
         self._max_request_bytes = limits.max_request_bytes
-        self._body_limit = 0
+        self._target = ""
         """Of the request that is being read."""
         self._output: list[bytes] = []
         self._reply: _Reply | SocketReply | None = None
@@ -244,6 +245,10 @@ class Http1Codec:
         self._rest = data[at:]
         self._is_reading = False
 
+    @property
+    def _body_limit(self) -> int:
+        return find_body_limit(self._max_request_bytes, self._target)
+
     def _begin(self, data: bytes, at: int) -> int:
         """Read a head, and the body when it is here; where to go on."""
         if data[at] in b"\r\n":
@@ -257,8 +262,10 @@ class Http1Codec:
         self.requests_count += 1
         head = read_head(data, at, end)
         size = head.body_bytes
-        self._body_limit = find_body_limit(self._max_request_bytes, head.target)
-        if 0 <= size <= len(data) - end and size <= self._body_limit:
+        self._target = head.target
+        if 0 <= size <= len(data) - end and (
+            size <= self._max_request_bytes or size <= self._body_limit
+        ):
             if head.is_usual:
                 self._last = head
             body = data[end : end + size]

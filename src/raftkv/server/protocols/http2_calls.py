@@ -16,7 +16,8 @@ from etcdwire.errors import TIMEOUT, ApiError, Code, internal_error
 from etcdwire.http import frames, grpc
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_head import Delivery, Head
-from raftkv.api.dispatch import GRPC_OVERHEAD_BYTES, Client, Dispatcher, too_large
+from etcdwire.limits import GRPC_OVERHEAD_BYTES
+from raftkv.api.dispatch import Client, Dispatcher, too_large
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import MethodCounter, Outcome
 from raftkv.api.pages.http import TEXT, Feed, HttpRequest, split_target, streams_body

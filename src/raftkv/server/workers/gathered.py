@@ -14,7 +14,8 @@ from etcdwire.errors import AUTH_OLD_REVISION, ApiError
 from etcdwire.http import grpc
 from etcdwire.usual_txn import UsualTxn
 from raftkv.api.admission import NORMAL
-from raftkv.api.audit.lines import AuditSink, Sender, request_of_put
+from raftkv.api.audit.lines import AuditSink, Sender
+from raftkv.api.audit.puts import audit_failed_put
 from raftkv.api.dispatch import may_batch
 from raftkv.api.host import Host
 from raftkv.api.measures.figures import MethodCounter
@@ -172,10 +173,7 @@ class AuditedWrite(GatheredWrite):
         GatheredWrite.applied(self, result)
 
     def _fail(self, error: ApiError) -> None:
-        message, sender, began_s = self.asked
-        failed = request_of_put((b"", 0, sender, began_s, message, b""), time.time())
-        failed.error = error.message
-        self.sink.note(failed)
+        audit_failed_put(self.sink, *self.asked, error)
         super()._fail(error)
 
 

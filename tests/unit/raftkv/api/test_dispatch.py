@@ -118,7 +118,8 @@ def test_a_method_checks_the_permission_that_it_declares(method, transport):
         create = m.WatchRequest(m.WatchCreateRequest(b"k"))
         assert b"invalid auth token" in member.open(method, transport, create, token="x").data
         return
-    unknown = member.call(method, transport, token="x")
+    request = m.RangeRequest(b"k") if method.request is m.RangeRequest else None
+    unknown = member.call(method, transport, request, token="x")
     assert (unknown == Code.UNAUTHENTICATED) == (method.level is not Level.OPEN)
     if method.level is Level.ROOT:
         assert member.call(method, transport, token=token) == Code.PERMISSION_DENIED
