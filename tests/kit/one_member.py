@@ -149,7 +149,7 @@ class OneMember:
         self.clock = Leases(lambda: self.machine.lessor, 1000, incarnation=1)
         self.clock.lead(3)
         self.logins: Logins = cast(Logins, None)
-        self.passwords: Any = KnownPasswords(b"key")
+        self.passwords: Any = KnownPasswords(b"key", self.run_in_background)
         self.watch_streams: set[Recheckable] = set()
         self.streams_needing_leader: WeakSet[Any] = WeakSet()
         self.audit: AuditSink | None = None

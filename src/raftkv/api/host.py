@@ -16,6 +16,7 @@ from raftkv.api.admission import Mode
 from raftkv.api.audit.lines import AuditSink
 from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
+from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.measures.figures import Figures
 from raftkv.api.turns import Turns
 from raftkv.api.waiters import ReadyWaiter, ResultWaiter
@@ -54,27 +55,6 @@ class Limits:
     def fields_max(self) -> int:
         """Of a request, transactions included: a guard and two operations have some twenty."""
         return max(REQUEST_FIELDS_MAX, 24 * self.max_txn_ops)
-
-
-class Passwords(Protocol):
-    """Checks of passwords against their slow hashes."""
-
-    def check(
-        self,
-        host: Any,
-        password: str,
-        hashed: bytes,
-        done: Callable[[bool], None],
-        is_wanted: Callable[[], bool] = ...,
-    ) -> None:
-        """Call ``done`` with whether the password belongs to the stored hash.
-
-        ``is_wanted`` is asked on another thread when its turn comes: nothing is hashed for a caller
-        who has gone meanwhile.
-
-        Raises:
-            UnavailableError: too many checks are waiting.
-        """
 
 
 class AuthChange(Protocol):
@@ -128,32 +108,20 @@ class AuditSearch(Protocol):
         """
 
 
-class AuditFound(Protocol):
-    """What a piece of it holds."""
+@frozen
+class AuditFound:
+    """What a piece of the audit log holds, and where the next one begins; 0 at the end."""
 
-    @property
-    def lines(self) -> list[bytes]:
-        """JSON, the oldest first."""
-
-    @property
-    def next_file_id(self) -> int:
-        """Where the next piece is; 0 at the end."""
-
-    @property
-    def next_offset(self) -> int:
-        """Within that file."""
-
-    @property
-    def damaged(self) -> str:
-        """The name of a file of which only a part could be read."""
-
-    @property
-    def dropped(self) -> int:
-        """How many requests it says were not logged."""
-
-    @property
-    def shortened(self) -> int:
-        """How many of its lines may have left out a wanted key."""
+    lines: list[bytes]
+    """JSON, the oldest first."""
+    next_file_id: int = 0
+    next_offset: int = 0
+    damaged: str = ""
+    """The name of a file of which only a part could be read."""
+    dropped: int = 0
+    """How many requests it says were not logged."""
+    shortened: int = 0
+    """How many of its lines may have left out a wanted key."""
 
 
 class Host(Protocol):
@@ -178,7 +146,7 @@ class Host(Protocol):
     auth_changes: deque[AuthChange]
     """The first one is under way."""
     bcrypt_cost: int
-    passwords: Passwords
+    passwords: KnownPasswords
     lease_ttl_min_s: int
     watch_streams: set[Recheckable]
     """Open Watch calls: they end when their user loses the right to them."""

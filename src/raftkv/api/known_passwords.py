@@ -12,26 +12,33 @@ import hashlib
 from collections.abc import Callable
 
 from raftkv.api import limits
-from raftkv.api.host import Host
 from raftkv.auth.passwords import is_password
 
 
 class KnownPasswords:
-    """Of one member; see ``host.Passwords``."""
+    """Checks passwords against their slow hashes, for one member."""
 
-    def __init__(self, key: bytes) -> None:
+    def __init__(
+        self,
+        key: bytes,
+        run_in_background: Callable[[Callable[[], bool], Callable[[bool], None]], None],
+    ) -> None:
+        self._run_in_background = run_in_background
         self._key = key
         self._known: set[bytes] = set()
 
     def check(
         self,
-        host: Host,
         password: str,
         hashed: bytes,
         done: Callable[[bool], None],
         is_wanted: Callable[[], bool] = lambda: True,
     ) -> None:
-        """See ``host.Passwords``."""
+        """Call ``done`` with whether the password is right; nothing is hashed unless ``is_wanted``.
+
+        Raises:
+            UnavailableError: too many checks are waiting.
+        """
         pair = hashed + b"\0" + password.encode("utf-8", "surrogateescape")
         digest = hashlib.blake2b(pair, key=self._key).digest()
         known = self._known
@@ -49,4 +56,4 @@ class KnownPasswords:
                 known.add(digest)
             done(is_right)
 
-        host.run_in_background(work, remember)
+        self._run_in_background(work, remember)

@@ -16,8 +16,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
-from etcdwire.data_classes import frozen
 from raftkv.api.audit.search import Range, count_dropped, count_shortened, find_changes
+from raftkv.api.host import AuditFound
 
 PIECE_BYTES: Final = 8 << 20
 """Looked through for one answer: in some 50 ms, or ten times that if all lines have to be parsed."""
@@ -40,18 +40,6 @@ TRIES: Final = 3
 UNREAD_SUFFIXES: Final = (".xz", ".bz2", ".zst", ".lz4", ".lzma", ".lzo", ".zip", ".Z")
 """Other ways in which logrotate may compress."""
 _TIME: Final = re.compile(rb'\{"time":"([^"]+)"')
-
-
-@frozen
-class Found:
-    """What a piece holds, and where the next one begins; 0 behind the last."""
-
-    lines: list[bytes]
-    next_file_id: int = 0
-    next_offset: int = 0
-    damaged: str = ""
-    dropped: int = 0
-    shortened: int = 0
 
 
 class RotatedError(OSError):
@@ -103,7 +91,7 @@ class AuditFiles:
         self._paused: deque[tuple[tuple[int, int], _Unpacking]] = deque(maxlen=PAUSED_MAX)
         """The last ones, each with the place of the next piece."""
 
-    def search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> Found:
+    def search(self, wanted: Range, since_ms: int, file_id: int, offset: int) -> AuditFound:
         """Look through one piece: of the newest file, or where the last one ended.
 
         Raises:
@@ -126,16 +114,16 @@ class AuditFiles:
         since_ms: int,
         file_id: int,
         offset: int,
-    ) -> Found:
+    ) -> AuditFound:
         place = next((at for at, (number, _) in enumerate(files) if number == file_id), None)
         if place is None:
             if file_id:
                 raise RotatedError
             if not files:
-                return Found([])
+                return AuditFound([])
             place = 0
         number, path = files[place]
-        found = Found([])
+        found = AuditFound([])
         if offset != BEHIND_END:
             found = self._search_file(number, path, offset, wanted, since_ms)
         if found.next_file_id or place + 1 == len(files):
@@ -144,7 +132,7 @@ class AuditFiles:
 
     def _search_file(
         self, number: int, path: Path, offset: int, wanted: Range, since_ms: int
-    ) -> Found:
+    ) -> AuditFound:
         """One piece. Even the last names this file as the next: its lines may make older files needless."""
         unpacking, until_s = None, self._clock() + PIECE_S
         if path.suffix == ".gz":
@@ -159,7 +147,7 @@ class AuditFiles:
             lines += find_changes(text, wanted)
             dropped += count_dropped(text, since_ms)
             shortened += count_shortened(text, wanted, since_ms)
-            found = Found(lines, dropped=dropped, shortened=shortened)
+            found = AuditFound(lines, dropped=dropped, shortened=shortened)
             at += len(text)
             if is_damaged or at == offset:
                 return replace(found, damaged=path.name if is_damaged else "")

@@ -52,12 +52,7 @@ from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
-from raftkv.values import (
-    NO_MEMBER,
-    Index,
-    MemberId,
-    MembershipChange,
-)
+from raftkv.values import NO_MEMBER, Index, MemberId, MembershipChange
 
 _LOG: Final = logging.getLogger("raftkv")
 

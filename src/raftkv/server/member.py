@@ -45,13 +45,7 @@ from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.standby import make_standby
 from raftkv.server.successor import choose_successor
 from raftkv.store.range_cache import RangeCache
-from raftkv.values import (
-    NO_MEMBER,
-    Member,
-    MemberId,
-    Membership,
-    Term,
-)
+from raftkv.values import NO_MEMBER, Member, MemberId, Membership, Term
 
 SPACE_EVERY_S: Final = 1.0
 _LOG: Final = logging.getLogger("raftkv")
@@ -83,7 +77,6 @@ class LocalMember:
         self.machine = opened.machine
         self.machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
         self.logins = self._make_logins()
-        self.passwords: host.Passwords = KnownPasswords(secrets.token_bytes(32))
         self.auth_changes: deque[host.AuthChange] = deque()
         self.bcrypt_cost = config.bcrypt_cost
         self.lease_ttl_min_s = config.lease_ttl_min_s
@@ -104,6 +97,7 @@ class LocalMember:
         self._background = threads = BackgroundThreads(loop)
         self.run_in_background = threads.run
         self.read_in_background, self.search_in_background = threads.read, threads.search
+        self.passwords = KnownPasswords(secrets.token_bytes(32), threads.run)
         self._clock_note = ClockNote(data_dir.paths(config)[0], threads.write)
         self._time = ToldTime(self._clock_note.resume(opened), self.read)
         self.follow_time = self._time.hear
@@ -288,5 +282,5 @@ class LocalMember:
         return self._time.clock.now_ms()
 
     def used_bytes(self) -> int:
-        """Bytes of it in use, as of the last commit."""
+        """Bytes of the backend in use, as of the last commit."""
         return self.store.files.used_bytes

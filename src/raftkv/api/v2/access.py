@@ -159,7 +159,7 @@ def _check(
         checked(False)
         return
     try:
-        host.passwords.check(host, password, hashed, checked)
+        host.passwords.check(password, hashed, checked)
     except ApiError:
         reply.respond(503, (JSON,), b'{"message":"too many logins are waiting"}')
 

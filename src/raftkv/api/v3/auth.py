@@ -210,7 +210,7 @@ class _Login:
         self._call.on_close(self._give_up)
         try:
             host.passwords.check(
-                host, self._password, hashed, self._checked, lambda: not self._is_given_up
+                self._password, hashed, self._checked, lambda: not self._is_given_up
             )
         except ApiError as error:
             self._call.on_close(None)

@@ -104,7 +104,6 @@ class Peers:
         self.figures = owner.figures
         self.peer_context = context
         self.feed = owner.feed
-        self.drop_kept_log = store.log.drop_kept
         self._owner = owner
         self._replica = replica
         self._store = store

@@ -70,9 +70,6 @@ class TransferHost(PeerHost, Protocol):
     def feed(self, happened: Input) -> None:
         """Tell the replica in the next turn."""
 
-    def drop_kept_log(self) -> None:
-        """Free the room of log files that followers may need."""
-
     def step_down(self) -> None:
         """Let another member lead, if there is one."""
 
@@ -151,7 +148,7 @@ class SnapshotTraffic:
 
     def _hand_over(self, now_s: float) -> None:
         """Make what room there is, for the next time; and perhaps another member has more."""
-        self._host.drop_kept_log()
+        self._store.log.drop_kept()
         _LOG.warning(
             "%s: a member needs a copy of the state, and there is no room for it: it takes up to %d MiB",
             self._member, self._store.files.used_bytes >> 20,

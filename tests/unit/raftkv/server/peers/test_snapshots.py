@@ -120,9 +120,9 @@ def test_who_has_no_room_for_a_copy_hands_over_once_and_waits(tmp_path: Path) ->
         term=Term(1),
         feed=told.put_nowait,
         step_down=lambda: hand_overs.append(host.term),
-        drop_kept_log=lambda: None,
     )
-    store: Any = SimpleNamespace(files=SimpleNamespace(member=tmp_path, used_bytes=1 << 60))
+    files = SimpleNamespace(member=tmp_path, used_bytes=1 << 60)
+    store: Any = SimpleNamespace(files=files, log=SimpleNamespace(drop_kept=lambda: None))
 
     async def ask_twice() -> None:
         traffic = SnapshotTraffic(host, store, 0)
