@@ -8,27 +8,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import math
 import os
 import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdwire import messages as m
 from kvclient.connections.failover import ROUND_PAUSE_S
 from kvclient.connections.time_limits import finish, within
-from kvclient.coordination.blocks import Blocks
+from kvclient.coordination.candidacy import Candidacy, Step
 from kvclient.coordination.clocks import lease_time_s
 from kvclient.coordination.kept_lease import ABANDON_S
 from kvclient.coordination.recipes import (
     Leader,
-    LockLostError,
-    Patience,
+    LockLostError,  # noqa: F401 - programs import it from here
+    Predecessor,
     Succession,
-    enter_queue,
     find_leader,
-    find_predecessor,
     name_leader,
     warn_still_held,
     write_guarded,
@@ -36,7 +35,7 @@ from kvclient.coordination.recipes import (
 from kvclient.coordination.renewal import Renewal
 from kvclient.coordination.task_turns import TaskTurn
 from kvclient.errors import KvClientError, RequestError, Unavailable
-from kvclient.methods.calls import ask_awaited, take_steps_awaited
+from kvclient.methods.calls import ask_awaited, drive_awaited, take_steps_awaited
 from kvclient.methods.leases import begin_kept, choose_lease_id, end_kept, renew_kept
 from kvclient.methods.limited import AsyncLimitedCalls
 from kvclient.text import Text, as_bytes
@@ -163,30 +162,15 @@ class AsyncKeptLease:
             await take_steps_awaited(self._client, end_kept(self.lease_id))
 
 
-class _Candidate:
-    """A place in the queue below a name."""
-
-    _keeps_turn: ClassVar[bool] = False
-    """Whether tasks that share this object wait until its holder has released it."""
+class _Candidate(Candidacy[AsyncKeptLease]):
+    """Carries out a candidacy on the caller's event loop."""
 
     def __init__(self, client: AsyncClient, name: Text, ttl_s: int) -> None:
+        super().__init__(name, ttl_s)
         self._client = client
-        self._prefix = as_bytes(name) + b"/"
-        self._ttl_s = ttl_s
-        self._lease: AsyncKeptLease | None = None
-        self._revision = 0
         self._given_up: asyncio.Event | None = None
         """Of the present wait, if there is one: ``resign`` ends it."""
         self._turn = TaskTurn()
-        self._blocks = Blocks()
-        self.key = b""
-        self.fencing_token = 0
-        """The revision that made the key: greater for each holder; 0 while it is not held."""
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether somebody else may have it: its lease may have expired, or it is not held (yet)."""
-        return not self.fencing_token or self._lease is None or self._lease.is_lost
 
     async def wait_lost(self) -> None:
         """Return when its lease has, or may have, expired.
@@ -211,74 +195,58 @@ class _Candidate:
             self.fencing_token = 0
         given_up = self._given_up = asyncio.Event()
         try:
-            await self._queue_up(value, given_up)
+            revision = await self._queue_up(value, given_up)
         except BaseException:
             if not self.fencing_token:  # an error does not cost what is held
                 await self._leave(has_failed=True)
             raise
         finally:
             self._given_up = None
-        self.fencing_token = self._revision  # another one if somebody deleted the key
+        self.fencing_token = revision  # another one if somebody deleted the key
 
-    async def _queue_up(self, value: bytes | None, given_up: asyncio.Event) -> None:
-        lease = self._lease
+    async def _queue_up(self, value: bytes | None, given_up: asyncio.Event) -> int:
+        """The revision of this candidate's key, once it is the first."""
+        lease, left_count = self._lease, self._left_count
         if lease is None or lease.is_lost:
             if lease is not None:
                 # A late answer would keep it, and this candidate waits for its key.
                 await lease.abandon()
             lease = self._lease = await AsyncKeptLease.start(self._client, self._ttl_s)
         lease = self._lease = lease.kept_on()
-        self.key = self._prefix + b"%x" % lease.lease_id
-        try:
-            steps = enter_queue(self.key, value, lease.lease_id)
-            self._revision = await take_steps_awaited(self._client, steps)
-        except LockLostError:
-            lease.lost.set()
-            raise
-        await self._wait_for_turn(lease, given_up)
-        if given_up.is_set():
-            raise LockLostError("the place in the queue was given up")
-
-    async def _wait_for_turn(self, lease: AsyncKeptLease, given_up: asyncio.Event) -> None:
-        """Wait until this candidate is the first, or gives up its place.
-
-        Raises:
-            LockLostError: the lease ended meanwhile.
-        """
-        turn = asyncio.ensure_future(self._become_first(Patience(lease.ttl_s)))
+        self.key = self._key_of(lease)
+        revision = await take_steps_awaited(self._client, self._enter(lease, value))
+        turn = asyncio.ensure_future(self._become_first(lease, revision, left_count))
         ends = [asyncio.ensure_future(event.wait()) for event in (lease.lost, given_up)]
         try:
             await asyncio.wait({turn, *ends}, return_when=asyncio.FIRST_COMPLETED)
-            if given_up.is_set():
-                return
-            if lease.is_lost:
-                raise LockLostError("the lease ended while waiting")
+            self._check(left_count, lease)
             await turn
         finally:
             for task in (turn, *ends):
                 task.cancel()
             await asyncio.gather(turn, *ends, return_exceptions=True)
+        self._check(left_count)
+        return revision
 
-    async def _become_first(self, patience: Patience) -> None:
-        """Goes on although nobody answers: its place is there as long as its lease."""
+    async def _become_first(self, lease: AsyncKeptLease, revision: int, left_count: int) -> None:
         closed_count = self._client.closed_count
-        while self._client.closed_count == closed_count:
-            try:
-                question = find_predecessor(self._prefix, self.key, self._revision)
-                before = await ask_awaited(self._client, question)
-                if before is None:
-                    return
-                patience.answered()
-                with contextlib.suppress(asyncio.TimeoutError):
-                    await within(
-                        WATCH_S, self._wait_for_deletion(before.key, before.next_revision)
-                    )
-            except (Unavailable, RequestError) as error:
-                may_go_on = patience.outlasts_failure(error, asyncio.get_running_loop().time())
-                if not may_go_on or self._client.closed_count != closed_count:
-                    raise
-                await asyncio.sleep(ROUND_PAUSE_S)
-        raise Unavailable("closed")
+
+        def left_s() -> float:
+            return math.inf if self._client.closed_count == closed_count else 0
+
+        steps = self._wait(lease, revision, left_count, asyncio.get_running_loop().time, left_s)
+        if not await drive_awaited(steps, self._take_step, KvClientError):
+            raise Unavailable("closed")
+
+    async def _take_step(self, step: Step) -> object:
+        if step is None:
+            await asyncio.sleep(ROUND_PAUSE_S)
+        elif isinstance(step, Predecessor):
+            with contextlib.suppress(asyncio.TimeoutError):
+                await within(WATCH_S, self._wait_for_deletion(step.key, step.next_revision))
+        else:
+            return await ask_awaited(self._client, step)
+        return None
 
     async def _wait_for_deletion(self, key: bytes, start_revision: int) -> None:
         async with contextlib.aclosing(
@@ -297,6 +265,7 @@ class _Candidate:
         ends_turn = has_failed or (is_held and self._keeps_turn)
         lease, self._lease = self._lease, None
         self.fencing_token = 0
+        self._left_count += 1
         if self._given_up is not None:
             self._given_up.set()
         if ends_turn:
@@ -395,10 +364,7 @@ class AsyncElection(_Candidate):
         Raises:
             LockLostError: this candidate does not lead any more.
         """
-        if self._lease is None:
-            raise LockLostError("this candidate was not elected")
-        put = m.PutRequest(self.key, as_bytes(value), self._lease.lease_id)
-        await self.guarded_txn([m.RequestOp(request_put=put)])
+        await self.guarded_txn(self._proclamation(value))
 
     async def resign(self) -> None:
         """Give up leadership, or the candidacy."""

@@ -11,34 +11,33 @@ else has got it. What it protects is written with ``guarded_txn``, or elsewhere 
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Final
 
 from etcdwire import messages as m
 from kvclient.connections.failover import ROUND_PAUSE_S
-from kvclient.coordination.blocks import Blocks
+from kvclient.coordination.candidacy import Candidacy, Step
 from kvclient.coordination.exits import at_end, sure
 from kvclient.coordination.forks import ProcessRLock
 from kvclient.coordination.kept_lease import KeptLease
 from kvclient.coordination.recipes import (
     Leader,
     LockLostError,
-    Patience,
+    Predecessor,
     Succession,
     ask_who_is_before,
-    enter_queue,
     find_leader,
-    find_predecessor,
     name_leader,
     warn_still_held,
     write_guarded,
 )
 from kvclient.coordination.thread_turns import ThreadTurn
-from kvclient.errors import RequestError, Unavailable
-from kvclient.methods.calls import ask, take_steps
+from kvclient.errors import KvClientError, Unavailable
+from kvclient.methods.calls import ask, drive, take_steps
 from kvclient.methods.limited import LimitedCalls
 from kvclient.text import Text, as_bytes
 from kvclient.watches import CompactedError, Watch
@@ -61,32 +60,15 @@ WATCH_S: Final = 5.0
 """So long a wait goes without a look at whether it is still worth waiting."""
 
 
-class _Candidate:
-    """A place in the queue below a name."""
-
-    _keeps_turn: ClassVar[bool] = False
-    """Whether threads that share this object wait until its holder has released it."""
+class _Candidate(Candidacy[KeptLease]):
+    """Carries out a candidacy on the caller's thread."""
 
     def __init__(self, client: Client, name: Text, ttl_s: int) -> None:
         self._client = client.clone()
-        self._prefix = as_bytes(name) + b"/"
-        self._ttl_s = ttl_s
-        self._lease: KeptLease | None = None
-        self.key = b""
-        self.fencing_token = 0
-        """The revision that made the key: greater for each holder; 0 while it is not held."""
-        self._left_count = 0
-        """How often a place was given up, perhaps before it was taken."""
+        super().__init__(name, ttl_s)
         self._turn = ThreadTurn()
-        self._blocks = Blocks()
         self._step = ProcessRLock()
         """Taken to change several of these together: other threads may release it, or resign."""
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether somebody else may have it: its lease may have expired, or it is not held (yet)."""
-        lease = self._lease
-        return not self.fencing_token or lease is None or lease.is_lost
 
     def __del__(self) -> None:
         """A lock stays held without its object: ``if Lock(client, "job").acquire(): work()``."""
@@ -113,13 +95,13 @@ class _Candidate:
                     return False
                 left_count = self._left_count
             with self._step.own:
-                self._check_place(left_count)
+                self._check(left_count)
                 if self.is_lost:
                     self.fencing_token = 0
                 was_held = self.fencing_token > 0
             revision = self._queue_up(value, deadline, left_count)
             with self._step.own:
-                self._check_place(left_count)
+                self._check(left_count)
                 self.fencing_token = revision
                 is_kept = revision > 0
         except BaseException:
@@ -130,13 +112,6 @@ class _Candidate:
                 self._abandon(left_count)
         return is_kept
 
-    def _check_place(self, left_count: int) -> None:
-        """Raises:
-        LockLostError: the place was given up since ``_left_count`` was read.
-        """
-        if self._left_count != left_count:
-            raise LockLostError("the place in the queue was given up")
-
     def _queue_up(self, value: bytes | None, deadline: float | None, left_count: int) -> int:
         """The revision of this candidate's key once it is the first; 0 when it is not in time.
 
@@ -144,31 +119,21 @@ class _Candidate:
             LockLostError: its lease ended meanwhile, or the place was given up.
         """
         lease = self._take_lease(_answer_due_s(deadline), left_count)
-        try:
-            steps = enter_queue(self._key_of(lease), value, lease.lease_id)
-            revision = take_steps(LimitedCalls(self._client, _answer_due_s(deadline)), steps)
-        except LockLostError:
-            lease.lost.set()
-            raise
-        is_first = is_over = False
-        patience = Patience(lease.ttl_s)
-        while True:
-            self._check_place(left_count)
-            if lease.is_lost:
-                raise LockLostError("the lease ended while waiting")
-            if is_first or is_over:
-                return revision if is_first else 0
-            try:
-                is_first = self._is_first(revision, deadline)
-                patience.answered()
-            except (Unavailable, RequestError) as error:
-                may_go_on = (
-                    patience.outlasts_failure(error, time.monotonic()) and not lease.is_lost
-                )
-                if not may_go_on or _is_due(deadline):
-                    raise
-                time.sleep(ROUND_PAUSE_S)
-            is_over = deadline is not None and time.monotonic() >= deadline
+        calls = LimitedCalls(self._client, _answer_due_s(deadline))
+        revision = take_steps(calls, self._enter(lease, value))
+        steps = self._wait(lease, revision, left_count, time.monotonic, partial(_left_s, deadline))
+        is_first = drive(steps, partial(self._take_step, deadline), KvClientError)
+        return revision if is_first else 0
+
+    def _take_step(self, deadline: float | None, step: Step) -> object:
+        if step is None:
+            time.sleep(ROUND_PAUSE_S)
+        elif isinstance(step, Predecessor):
+            limit_s = max(min(WATCH_S, _left_s(deadline)), 0.001)
+            wait_for_deletion(self._client, step.key, step.next_revision, limit_s)
+        else:
+            return ask(LimitedCalls(self._client, _answer_due_s(deadline)), step)
+        return None
 
     def _take_lease(self, until_s: float | None, left_count: int) -> KeptLease:
         """That of this place; another one if it has ended, or there was none."""
@@ -180,24 +145,10 @@ class _Candidate:
 
         def take(made: KeptLease) -> None:
             with self._step.own:
-                self._check_place(left_count)
+                self._check(left_count)
                 self._lease, self.key = made, self._key_of(made)
 
         return KeptLease(self._client, self._ttl_s, until_s=until_s, take=take)
-
-    def _key_of(self, lease: KeptLease) -> bytes:
-        return self._prefix + b"%x" % lease.lease_id
-
-    def _is_first(self, revision: int, deadline: float | None) -> bool:
-        """Whether this candidate is the first; else wait a while for its predecessor to leave."""
-        calls = LimitedCalls(self._client, _answer_due_s(deadline))
-        before = ask(calls, find_predecessor(self._prefix, self.key, revision))
-        if before is None:
-            return True
-        left = WATCH_S if deadline is None else min(WATCH_S, deadline - time.monotonic())
-        if left > 0:
-            wait_for_deletion(self._client, before.key, before.next_revision, left)
-        return False
 
     def _leave(self, may_leave: Callable[[], bool] = lambda: True) -> bool:
         """Give the place up, if ``may_leave`` says so in the same step; return its answer."""
@@ -272,9 +223,8 @@ def _answer_due_s(deadline: float | None) -> float | None:
     return None if deadline is None else max(deadline, time.monotonic() + LOOK_S)
 
 
-def _is_due(deadline: float | None) -> bool:
-    """Whether too little time is left for another round of the endpoints."""
-    return deadline is not None and deadline - time.monotonic() <= ROUND_PAUSE_S
+def _left_s(deadline: float | None) -> float:
+    return math.inf if deadline is None else deadline - time.monotonic()
 
 
 def wait_for_deletion(client: Client, key: bytes, start_revision: int, timeout_s: float) -> None:
@@ -376,11 +326,7 @@ class Election(_Candidate):
         Raises:
             LockLostError: this candidate does not lead any more.
         """
-        lease = self._lease
-        if lease is None:
-            raise LockLostError("this candidate was not elected")
-        put = m.PutRequest(self.key, as_bytes(value), lease.lease_id)
-        self.guarded_txn([m.RequestOp(request_put=put)])
+        self.guarded_txn(self._proclamation(value))
 
     def resign(self) -> None:
         """Give up leadership, or the candidacy."""

@@ -9,8 +9,9 @@ from __future__ import annotations
 import inspect
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
 from etcdwire.data_classes import frozen
@@ -25,6 +26,7 @@ call_limit_s: Final[ContextVar[float | None]] = ContextVar("kvclient_call_limit_
 """Replaces the client's time limit. It is no argument: an override of ``call`` would drop it."""
 
 R = TypeVar("R", bound=Message)
+S = TypeVar("S")
 T = TypeVar("T")
 P = ParamSpec("P")
 
@@ -111,31 +113,43 @@ async def ask_awaited(client: AsyncCalls, question: Question[T]) -> T:
 
 def take_steps(client: Calls, steps: Steps[T]) -> T:
     """Make the calls that depend on each other; return what comes of them."""
+    return drive(steps, partial(ask, client), RequestError)
+
+
+def drive(steps: Generator[S, Any, T], take: Callable[[S], object], caught: type[Exception]) -> T:
+    """Take each step, and pass its result or its ``caught`` error back."""
     try:
-        question = next(steps)
+        step = next(steps)
         while True:
             try:
-                answer = ask(client, question)
-            except RequestError as error:
-                question = steps.throw(error)
+                answer = take(step)
+            except caught as error:
+                step = steps.throw(error)
             else:
-                question = steps.send(answer)
+                step = steps.send(answer)
     except StopIteration as end:
         result: T = end.value
         return result
 
 
 async def take_steps_awaited(client: AsyncCalls, steps: Steps[T]) -> T:
-    """The same for asyncio."""
+    """``take_steps`` for asyncio."""
+    return await drive_awaited(steps, partial(ask_awaited, client), RequestError)
+
+
+async def drive_awaited(
+    steps: Generator[S, Any, T], take: Callable[[S], Awaitable[object]], caught: type[Exception]
+) -> T:
+    """``drive`` for asyncio."""
     try:
-        question = next(steps)
+        step = next(steps)
         while True:
             try:
-                answer = await ask_awaited(client, question)
-            except RequestError as error:
-                question = steps.throw(error)
+                answer = await take(step)
+            except caught as error:
+                step = steps.throw(error)
             else:
-                question = steps.send(answer)
+                step = steps.send(answer)
     except StopIteration as end:
         result: T = end.value
         return result

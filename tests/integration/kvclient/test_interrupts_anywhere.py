@@ -11,7 +11,7 @@ import pytest
 
 from kvclient import Change, Client, KeptLease, Lock, following, locks, put, watches
 from kvclient.connections import connection, idle_connections, session
-from kvclient.coordination import blocks, exits, flags, forks, kept_lease, thread_turns
+from kvclient.coordination import blocks, candidacy, exits, flags, forks, kept_lease, thread_turns
 from tests.kit.interrupts import interrupt_everywhere
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
@@ -54,7 +54,9 @@ def test_a_lock_goes_to_the_next_one(client: Client, way: str) -> None:
 
     number = 0
     with ThreadPoolExecutor(1) as another:
-        for number in interrupt_everywhere(use, locks, blocks, exits, forks, thread_turns):
+        for number in interrupt_everywhere(
+            use, locks, blocks, candidacy, exits, forks, thread_turns
+        ):
             if way == "acquire":
                 lock.release()
             assert another.submit(visit).result(), f"moment {number}"
