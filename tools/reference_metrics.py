@@ -7,7 +7,7 @@ from reference_markdown import render_table
 
 from etcd_charm.workload.machine import charm_metrics
 from raftkv.api.measures import metrics
-from raftkv.api.measures.figures import Histogram, PeerFigures
+from raftkv.api.measures.counters import Histogram, PeerMetrics
 from raftkv.api.services import new_method_counters
 from raftkvctl.past import archiving
 
@@ -40,12 +40,12 @@ def _make_member() -> Any:
     histogram = Histogram()
     histogram.observe(0.0)
     member: Any = _Zero()
-    member.membership, member.figures = _Zero(), _Zero()
+    member.membership, member.metrics = _Zero(), _Zero()
     member.membership.members = {0: None, 1: None}
-    member.figures.peers = {1: PeerFigures()}
-    member.figures.peers[1].probes.observe(0.0)
-    member.figures.methods = new_method_counters(are_timed=True)
-    member.figures.log_sync = member.figures.backend_commit = histogram
+    member.metrics.peers = {1: PeerMetrics()}
+    member.metrics.peers[1].probes.observe(0.0)
+    member.metrics.methods = new_method_counters(are_timed=True)
+    member.metrics.log_sync = member.metrics.backend_commit = histogram
     return member
 
 

@@ -21,7 +21,7 @@ from raftkv.api.catch_ups import CatchUps
 from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Recheckable
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import SimpleLogins
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.pages.http import Headers
 from raftkv.api.services import UNARY, Unary, new_method_counters
 from raftkv.api.turns import Turns
@@ -122,7 +122,7 @@ class OneMember:
     def __init__(self) -> None:
         self.machine = new_machine()
         self.headers = HeaderEncoder(1, 2)
-        self.figures = Figures(methods=new_method_counters())
+        self.metrics = Metrics(methods=new_method_counters())
         self.limits = Limits(128, 1 << 20, 2 << 30)
         self.cluster_id = ClusterId(1)
         self.member_id = MemberId(2)

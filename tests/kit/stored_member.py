@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from raftkv.api.measures.figures import Figures, Histogram
+from raftkv.api.measures.counters import Histogram, Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.backend.environment import Environment
 from raftkv.backend.errors import NoSpaceError
@@ -173,7 +173,7 @@ class StoredMember:
             self.files,
             replica,
             self.machine,
-            Figures(methods=new_method_counters()),
+            Metrics(methods=new_method_counters()),
             self.applied,
             lambda _: None,
             fail,

@@ -21,7 +21,7 @@ from raftkv.api.audit.lines import NO_SENDER, PUT, Sender
 from raftkv.api.audit.puts import AuditedPut
 from raftkv.api.calls import Call, OutStream, StreamHandler, undecodable
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import Outcome, TimedOutcome
+from raftkv.api.measures.counters import Outcome, TimedOutcome
 from raftkv.api.services import TXN_PATH, Streamed, Unary
 from raftkv.values import NO_MEMBER
 
@@ -78,7 +78,7 @@ class Dispatcher:
 
     def count(self, path: bytes, size_bytes: int = 0) -> Outcome:
         """Count a call that starts. The transport reports its end to the result."""
-        counter = self._host.figures.methods[path]
+        counter = self._host.metrics.methods[path]
         counter.started += 1
         counter.received_bytes += size_bytes
         return counter if counter.handling is None else TimedOutcome(counter)
@@ -170,6 +170,6 @@ def may_batch(host: Host, path: bytes) -> bool:
         machine.auth.enabled
         or machine.is_guarded
         or host.leader_id == NO_MEMBER
-        or host.figures.methods[path].handling is not None
+        or host.metrics.methods[path].handling is not None
         or (sink is not None and (sink.reads or path == TXN_PATH))
     )

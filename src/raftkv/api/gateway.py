@@ -17,7 +17,7 @@ from etcdwire.texts.json_v3 import DocumentSplitter, JsonError, dumps, loads, to
 from raftkv.api.calls import BodyWriter, GatheredBody, LongCall
 from raftkv.api.dispatch import Dispatcher, OpenCall, too_large
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import Outcome
+from raftkv.api.measures.counters import Outcome
 from raftkv.api.pages.http import JSON, AcceptSocket, HttpReply, HttpRequest, method_not_allowed
 from raftkv.api.services import BY_GATEWAY, Streamed
 

@@ -17,7 +17,7 @@ from raftkv.api.audit.lines import AuditSink
 from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
 from raftkv.api.known_passwords import KnownPasswords
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.turns import Turns
 from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.leases import LeaseAsks
@@ -128,7 +128,7 @@ class Host(Protocol):
     """The member as its API sees it."""
 
     machine: Machine
-    figures: Figures
+    metrics: Metrics
     headers: HeaderEncoder
     limits: Limits
     cluster_id: ClusterId

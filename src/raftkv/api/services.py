@@ -24,7 +24,7 @@ from etcdwire.protobuf import Message
 from raftkv.api.access import Caller, Level
 from raftkv.api.calls import Call, OutStream, StreamHandler, find_stale_refusal, read, when_current
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import CALL_BUCKETS_S, Histogram, MethodCounter
+from raftkv.api.measures.counters import CALL_BUCKETS_S, Histogram, MethodCounter
 from raftkv.api.v3 import auth as v3_auth
 from raftkv.api.v3 import cluster as v3_cluster
 from raftkv.api.v3 import health as grpc_health

@@ -259,15 +259,15 @@ class Chores:
         if not self._leads or now < self._compare_disks_at_ms:
             return
         self._compare_disks_at_ms = now + COMPARE_DISKS_MS
-        figures = host.figures
+        metrics = host.metrics
         well = list_reached(host).intersection(host.membership.voters)
-        own_s = list(figures.log_syncs)
-        to = self._slow_disk.step(now, own_s, {i: figures.peer(i).appends for i in well})
+        own_s = list(metrics.log_syncs)
+        to = self._slow_disk.step(now, own_s, {i: metrics.peer(i).appends for i in well})
         if to != NO_MEMBER:
             _LOG.warning(
                 "syncs of the log take %.0f ms here, %s acknowledges in %.0f ms: it shall lead",
                 median(own_s) * 1000, host.membership.members[to].name or f"{to:x}",
-                median(figures.peer(to).appends) * 1000,
+                median(metrics.peer(to).appends) * 1000,
             )  # fmt: skip
             host.transfer_leadership(to, OwnWaiter())
 

@@ -166,9 +166,9 @@ class Driver:
         while self._parked and self._parked[0][0] <= now:
             expired.append(self._parked.popleft()[2])
         if expired:
-            notify_failed(Rejected(expired, Rejection.NO_LEADER), self._host.figures)
+            notify_failed(Rejected(expired, Rejection.NO_LEADER), self._host.metrics)
         if refused := self._held.take_refused(now):
-            notify_failed(Rejected(refused, Rejection.OVERLOADED), self._host.figures)
+            notify_failed(Rejected(refused, Rejection.OVERLOADED), self._host.metrics)
 
     def stop(self) -> None:
         """Take no more turns, and end the writes under way: only so they reach the audit log."""
@@ -198,7 +198,7 @@ class Driver:
             self._host.fail(error)
         finally:
             outbox.flush()
-        self._host.figures.note_turn(time.monotonic() - began)
+        self._host.metrics.note_turn(time.monotonic() - began)
 
     def _take_inputs(self) -> list[Input]:
         inputs, self._inputs = self._inputs, []
@@ -259,7 +259,7 @@ class Driver:
         for command in effects.propose:
             self.propose(command, OwnWaiter(note=lambda one: audit_expired(host.audit, one)))
         for rejection in effects.rejected:
-            notify_failed(rejection, host.figures)
+            notify_failed(rejection, host.metrics)
         self._deliver()
         if effects.trim_log_to is not None:
             self._trim(effects.trim_log_to, effects.keep_log_after)
@@ -329,7 +329,7 @@ class Driver:
 
     def _note_leader(self) -> None:
         notify_failed(
-            Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self._host.figures
+            Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self._host.metrics
         )
         self._host.note_leader()
         if self._replica.leader_id != NO_MEMBER:

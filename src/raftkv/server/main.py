@@ -354,7 +354,7 @@ class _Daemon:
             return Http1Codec(connection, member.limits, plane)
 
         group = Connections(loop, make, guard, self._config.client_policy, member.outbox)
-        group.traffic = member.figures
+        group.traffic = member.metrics
         self._groups.append(group)
         return group
 

@@ -34,7 +34,7 @@ from raftkv.server.disks.clock_note import ClockNote
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.driver import Driver
-from raftkv.server.new_replica import make_figures, make_replica
+from raftkv.server.new_replica import make_metrics, make_replica
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
@@ -72,7 +72,7 @@ class LocalMember:
         self.strict_reconfig = config.strict_reconfig
         self.new_voters_wait = config.new_voters_wait
         self.limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
-        self.figures = make_figures(config, opened)
+        self.metrics = make_metrics(config, opened)
         self.headers = HeaderEncoder(self.cluster_id, self.member_id)
         self.machine = opened.machine
         self.machine.tokens = SimpleTokens(config.auth_token_ttl_s * 1000)
@@ -138,7 +138,7 @@ class LocalMember:
         if self.driver.is_stopping:
             return
         now, heartbeat_s = self.loop.time(), self.config.heartbeat_ms / 1000
-        self.figures.longest_lag_s = max(self.figures.longest_lag_s, now - self._tick_due)
+        self.metrics.longest_lag_s = max(self.metrics.longest_lag_s, now - self._tick_due)
         if self._is_out_of_touch(now):
             self._out_of_touch_at = now
         self._tick_due = now + heartbeat_s
@@ -186,13 +186,13 @@ class LocalMember:
     def note_leader(self) -> None:
         """The term or the leader has changed."""
         _LOG.info("raft term %d, leader %x", self.term, self.leader_id)
-        for peer in self.figures.peers.values():
+        for peer in self.metrics.peers.values():
             peer.forget_unanswered()
         if self.leader_id != NO_MEMBER:
             self.tell_time()
-            self.figures.leader_changes += 1
-            self.figures.leader_since_s = time.time()
-            if self.figures.leader_changes == 1:
+            self.metrics.leader_changes += 1
+            self.metrics.leader_since_s = time.time()
+            if self.metrics.leader_changes == 1:
                 self.on_first_leader()
 
     def tell_time(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import time
 
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.step import Replica
@@ -25,9 +25,9 @@ def make_replica(config: Config, opened: Opened) -> Replica:
     return Replica(settings, opened.boot, opened.machine, seed, config.election_ms)
 
 
-def make_figures(config: Config, opened: Opened) -> Figures:
+def make_metrics(config: Config, opened: Opened) -> Metrics:
     wal = opened.wal
-    return Figures(
+    return Metrics(
         new_method_counters(are_timed=config.times_calls),
         count_log_bytes=lambda: wal.written_bytes,
         started_s=time.time(),

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.member_ids import parse_peer_urls
 from raftkv.server.peers import links
 from raftkv.server.peers.introductions import MAGIC
@@ -24,7 +24,7 @@ def host_with(accepted: Callable[[], object]) -> Any:
     return SimpleNamespace(
         cluster_id=1,
         member_id=1,
-        figures=Figures(),
+        metrics=Metrics(),
         membership=Membership(),
         peer_member=lambda _: None,
         peer_level=lambda *_: accepted(),
@@ -99,7 +99,7 @@ def count_timeouts(error: Exception | None) -> int:
     link.connection_made(Mock())
     link.data_received(b'{"ok": true, "level": 2}\n')
     link.connection_lost(error)
-    return host.figures.peer(2).timeouts
+    return host.metrics.peer(2).timeouts
 
 
 def test_a_connection_that_took_no_bytes_is_counted() -> None:

@@ -17,7 +17,7 @@ import pytest
 from etcdwire.messages import AlarmType
 from etcdwire.own_services.standby import STOP_MARK
 from raftkv.api.admission import Mode
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.server.peers.peers import Peers
 from raftkv.server.samples import recorder
 from raftkv.server.samples.machine import MachineCounters
@@ -123,7 +123,7 @@ class Member:
     def __init__(self, history: History, member_id: int) -> None:
         self.history, self.member_id = history, member_id
         self.recorder: SteppedRecorder | None = None
-        self.figures: Any = Figures()
+        self.metrics: Any = Metrics()
         self.faults: dict[str, float] = {}
         """The size of each that it has now."""
         self.led_s: list[float] = []
@@ -171,7 +171,7 @@ class Member:
     def accept(self, member_id: int) -> None:
         """Another member connects anew."""
         peers: Any = SimpleNamespace(
-            figures=self.figures,
+            metrics=self.metrics,
             membership=self.membership,
             _incoming=defaultdict(list),
             _told={},
@@ -191,16 +191,16 @@ class Member:
             self.stop()
         if STILL & faults.keys():
             return
-        vars(recorder).update(time=self, AcceptFigures=self, read_counters=self.read_counters)
+        vars(recorder).update(time=self, AcceptMetrics=self, read_counters=self.read_counters)
         if self.recorder is None:
-            self.figures, self.leader_id, self.writing_s = Figures(), 0, 0.0
+            self.metrics, self.leader_id, self.writing_s = Metrics(), 0, 0.0
             self.recorder = SteppedRecorder(self, history.folder / f"m{self.member_id}")
         self.is_disk_full = "full disk" in faults
         self.cpu_s += STEP_S * (0.9 if {"handshakes", "catching up"} & faults.keys() else 0.02)
         if "hung worker" in faults:
             self.hung_s += STEP_S
         elif self.hung_s:
-            self.figures.worker_lag_s, self.hung_s = self.hung_s, 0.0
+            self.metrics.worker_lag_s, self.hung_s = self.hung_s, 0.0
         self.accepted += 100 * ("handshakes" in faults)
         self.core_wait_s += STEP_S * (0.35 if "hogs" in faults else 0.002)
         self.core_wait_s += STEP_S * 0.6 * ("throttled" in faults)
@@ -220,9 +220,9 @@ class Member:
             self.writing_s = self.writing_s or self.monotonic()
             return
         if self.writing_s:
-            self.figures.log_sync.note_peak(self.monotonic() - self.writing_s)
+            self.metrics.log_sync.note_peak(self.monotonic() - self.writing_s)
             self.writing_s = 0.0
-        self.figures.log_sync.observe(self.faults.get("slow disk", 0.001))
+        self.metrics.log_sync.observe(self.faults.get("slow disk", 0.001))
 
     def _learn_leader(self) -> None:
         history = self.history
@@ -233,8 +233,8 @@ class Member:
             self.led_s.append(history.now_s)
         if (leader_id, history.term) != (self.leader_id, self.term):
             self.leader_id, self.term = leader_id, history.term
-            self.figures.leader_changes += bool(leader_id)
-            for peer in self.figures.peers.values():
+            self.metrics.leader_changes += bool(leader_id)
+            for peer in self.metrics.peers.values():
                 peer.forget_unanswered()
 
 
@@ -256,7 +256,7 @@ class History:
     def play(self, until_s: float) -> list[MemberHistory]:
         """What the members answer at the end."""
         with pytest.MonkeyPatch.context() as patch:
-            for name in ("time", "AcceptFigures", "read_counters"):
+            for name in ("time", "AcceptMetrics", "read_counters"):
                 patch.setattr(recorder, name, None)  # each member puts its own there
             try:
                 while self.now_s < until_s:
@@ -320,7 +320,7 @@ class History:
         self._beats[member.member_id].clear()
         for other in (one for one in self.members.values() if one is not member):
             for own, to in ((member, other), (other, member)):
-                own.figures.peer(to.member_id).timeouts += 1
+                own.metrics.peer(to.member_id).timeouts += 1
                 own.accept(to.member_id)
 
     def _elect(self) -> None:
@@ -336,7 +336,7 @@ class History:
 
     def _beat(self, leader: Member, other: Member) -> None:
         """Send a heartbeat, and take the answers that arrive before the next."""
-        peer, beats = leader.figures.peer(other.member_id), self._beats[other.member_id]
+        peer, beats = leader.metrics.peer(other.member_id), self._beats[other.member_id]
         faults = leader.faults | other.faults
         if "down" in faults or "refused" in leader.faults:
             peer.forget_unanswered()

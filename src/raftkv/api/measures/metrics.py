@@ -17,7 +17,7 @@ from etcdwire.errors import CODE_NAMES, Code
 from etcdwire.messages import AlarmType
 from etcdwire.release import COMMIT, VERSION
 from raftkv.api.host import Host, list_reached
-from raftkv.api.measures.figures import Histogram
+from raftkv.api.measures.counters import Histogram
 from raftkv.api.v3.watch import WatchStream
 from raftkv.api.versions import API_VERSION
 from raftkv.replica.state.standby import Phase
@@ -37,7 +37,7 @@ class Figure:
 
 
 def _count_served(host: Host, method: bytes) -> int:
-    return host.figures.methods[b"/etcdserverpb.KV/" + method].ok
+    return host.metrics.methods[b"/etcdserverpb.KV/" + method].ok
 
 
 FIGURES: Final = (
@@ -63,7 +63,7 @@ FIGURES: Final = (
         "etcd_server_leader_changes_seen_total",
         "counter",
         "Leaders that this member has seen.",
-        lambda h: h.figures.leader_changes,
+        lambda h: h.metrics.leader_changes,
     ),
     Figure(
         "etcd_server_heartbeat_send_failures_total",
@@ -93,31 +93,31 @@ FIGURES: Final = (
         "etcd_server_proposals_failed_total",
         "counter",
         "Proposals that ended without a result.",
-        lambda h: h.figures.proposals_failed,
+        lambda h: h.metrics.proposals_failed,
     ),
     Figure(
         "etcd_server_read_indexes_failed_total",
         "counter",
         "Linearizable reads and questions about leases that ended without an answer.",
-        lambda h: h.figures.reads_failed,
+        lambda h: h.metrics.reads_failed,
     ),
     Figure(
         "etcd_server_slow_apply_total",
         "counter",
         "Turns of the loop that took longer than --experimental-warning-apply-duration.",
-        lambda h: h.figures.slow_turns,
+        lambda h: h.metrics.slow_turns,
     ),
     Figure(
         "etcd_server_health_success",
         "counter",
         "Health checks that succeeded.",
-        lambda h: h.figures.health_success,
+        lambda h: h.metrics.health_success,
     ),
     Figure(
         "etcd_server_health_failures",
         "counter",
         "Health checks that failed.",
-        lambda h: h.figures.health_failures,
+        lambda h: h.metrics.health_failures,
     ),
     Figure(
         "etcd_server_quota_backend_bytes",
@@ -141,13 +141,13 @@ FIGURES: Final = (
         "etcd_mvcc_put_total",
         "counter",
         "Keys written, here or by another member's clients.",
-        lambda h: h.figures.puts + h.machine.count_unflushed(deletions=False),
+        lambda h: h.metrics.puts + h.machine.count_unflushed(deletions=False),
     ),
     Figure(
         "etcd_mvcc_delete_total",
         "counter",
         "Keys deleted, here or by another member's clients.",
-        lambda h: h.figures.deletes + h.machine.count_unflushed(deletions=True),
+        lambda h: h.metrics.deletes + h.machine.count_unflushed(deletions=True),
     ),
     Figure(
         "etcd_mvcc_range_total",
@@ -165,7 +165,7 @@ FIGURES: Final = (
         "etcd_disk_wal_write_bytes_total",
         "gauge",
         "Bytes written to the log.",
-        lambda h: h.figures.count_log_bytes(),
+        lambda h: h.metrics.count_log_bytes(),
     ),
     Figure(
         "etcd_debugging_mvcc_keys_total",
@@ -201,7 +201,7 @@ FIGURES: Final = (
         "etcd_debugging_mvcc_db_compaction_keys_total",
         "counter",
         "Rows that compactions have deleted.",
-        lambda h: h.figures.compacted,
+        lambda h: h.metrics.compacted,
     ),
     Figure(
         "etcd_debugging_store_expires_total",
@@ -219,13 +219,13 @@ FIGURES: Final = (
         "etcd_network_client_grpc_received_bytes_total",
         "counter",
         "Bytes of v3 requests, over gRPC and JSON, counted as protobuf.",
-        lambda h: sum(method.received_bytes for method in h.figures.methods.values()),
+        lambda h: sum(method.received_bytes for method in h.metrics.methods.values()),
     ),
     Figure(
         "etcd_network_client_grpc_sent_bytes_total",
         "counter",
         "Bytes of v3 responses, over gRPC and JSON, counted as protobuf.",
-        lambda h: sum(method.sent_bytes for method in h.figures.methods.values()),
+        lambda h: sum(method.sent_bytes for method in h.metrics.methods.values()),
     ),
     Figure(
         "raftkv_log_start_index",
@@ -237,48 +237,48 @@ FIGURES: Final = (
         "raftkv_loop_longest_turn_seconds",
         "gauge",
         "The longest turn of the loop since this was last read.",
-        lambda h: h.figures.longest_turn_s,
+        lambda h: h.metrics.longest_turn_s,
     ),
     Figure(
         "raftkv_loop_longest_lag_seconds",
         "gauge",
         "By how much a timer came too late at most, since this was last read.",
-        lambda h: h.figures.longest_lag_s,
+        lambda h: h.metrics.longest_lag_s,
     ),
     Figure(
         "raftkv_log_longest_sync_seconds",
         "gauge",
         "The longest sync of the log since this was last read.",
-        lambda h: h.figures.log_sync.longest,
+        lambda h: h.metrics.log_sync.longest,
     ),
     Figure(
         "raftkv_backend_longest_commit_seconds",
         "gauge",
         "The longest commit of the backend since this was last read.",
-        lambda h: h.figures.backend_commit.longest,
+        lambda h: h.metrics.backend_commit.longest,
     ),
 )
 
 
 def render(host: Host) -> bytes:
-    """All figures now."""
-    figures = host.figures
+    """All metrics now."""
+    metrics = host.metrics
     lines: list[str] = []
     for figure in FIGURES:
         lines += _head(figure.name, figure.kind, figure.text)
         lines.append(f"{figure.name} {_text(figure.value(host))}")
-    figures.longest_turn_s = 0.0
-    figures.longest_lag_s = 0.0
-    figures.log_sync.longest = figures.backend_commit.longest = 0.0
+    metrics.longest_turn_s = 0.0
+    metrics.longest_lag_s = 0.0
+    metrics.log_sync.longest = metrics.backend_commit.longest = 0.0
     lines += _labelled(host)
     lines += _standby(host)
     lines += _histogram(
-        "etcd_disk_wal_fsync_duration_seconds", "Syncs of the log.", [("", figures.log_sync)]
+        "etcd_disk_wal_fsync_duration_seconds", "Syncs of the log.", [("", metrics.log_sync)]
     )
     lines += _histogram(
         "etcd_disk_backend_commit_duration_seconds",
         "Commits of the backend.",
-        [("", figures.backend_commit)],
+        [("", metrics.backend_commit)],
     )
     lines += _reach(host)
     lines += _alarms(host)
@@ -289,7 +289,7 @@ def render(host: Host) -> bytes:
 
 
 def render_process() -> bytes:
-    """The figures of a process that is no member."""
+    """The metrics of a process that is no member."""
     return ("\n".join(_process()) + "\n").encode()
 
 
@@ -334,7 +334,7 @@ def _standby(host: Host) -> Iterator[str]:
 
 
 def _histogram(name: str, text: str, rows: list[tuple[str, Histogram]]) -> Iterator[str]:
-    """``rows``: (labels with a comma behind, figures)."""
+    """``rows``: (labels with a comma behind, metrics)."""
     if not rows:
         return
     yield from _head(name, "histogram", text)
@@ -378,7 +378,7 @@ def _alarms(host: Host) -> Iterator[str]:
 
 def _peers(host: Host) -> Iterator[str]:
     members = host.membership.members
-    peers = [(f"{i:x}", p) for i, p in sorted(host.figures.peers.items()) if i in members]
+    peers = [(f"{i:x}", p) for i, p in sorted(host.metrics.peers.items()) if i in members]
     trips = [(f'To="{name}",', peer.round_trip + peer.probes) for name, peer in peers]
     yield from _histogram(
         "etcd_network_peer_round_trip_time_seconds",
@@ -398,7 +398,7 @@ def _peers(host: Host) -> Iterator[str]:
 
 
 def _methods(host: Host) -> Iterator[str]:
-    methods = sorted(host.figures.methods.values(), key=lambda m: (m.service, m.method))
+    methods = sorted(host.metrics.methods.values(), key=lambda m: (m.service, m.method))
     labels = {
         m: f'grpc_method="{m.method}",grpc_service="{m.service}",grpc_type="{m.kind}"'
         for m in methods

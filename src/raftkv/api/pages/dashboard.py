@@ -111,7 +111,7 @@ def _respond(reply: HttpReply, document: dict[str, Any]) -> None:
 
 def describe(host: Host) -> dict[str, Any]:
     """This member's state as the page wants it; times in milliseconds, sizes in bytes."""
-    figures, machine = host.figures, host.machine
+    metrics, machine = host.metrics, host.machine
     progress = host.progress()
     members = []
     for member_id, member in sorted(host.membership.members.items(), key=lambda i: i[1].name):
@@ -121,12 +121,12 @@ def describe(host: Host) -> dict[str, Any]:
             "isLearner": member.is_learner,
             "clientURLs": list(member.client_urls),
             "trouble": "" if member_id == host.member_id else host.peer_trouble(member_id),
-            "silentSince": figures.activity.silent_since.get(member_id, 0),
+            "silentSince": metrics.activity.silent_since.get(member_id, 0),
         }
         if member_id == host.member_id:
             row["version"] = PROGRAM_VERSION
-        elif member_id in figures.peers:
-            row["version"] = figures.peers[member_id].version
+        elif member_id in metrics.peers:
+            row["version"] = metrics.peers[member_id].version
         if member_id in progress:
             row["match"] = progress[member_id].match
         members.append(row)
@@ -157,5 +157,5 @@ def describe(host: Host) -> dict[str, Any]:
             {"member": f"{member_id:x}", "type": AlarmType.name_of(kind)}
             for member_id, kind in sorted(machine.alarms.active)
         ],
-        "minute": figures.activity.describe(),
+        "minute": metrics.activity.describe(),
     }

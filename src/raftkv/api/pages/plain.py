@@ -13,7 +13,7 @@ from raftkv.api import gateway
 from raftkv.api.audit.calls import audit_reply
 from raftkv.api.host import Host
 from raftkv.api.measures import metrics
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.pages import dashboard
 from raftkv.api.pages.http import (
     JSON,
@@ -235,17 +235,17 @@ def _route_v2(host: Host, request: HttpRequest, reply: HttpReply) -> None:
 class _HealthWaiter:
     """An answer to ``/health``, which a linearizable read proves, as in etcd."""
 
-    __slots__ = ("_figures", "_part", "_reply")
+    __slots__ = ("_metrics", "_part", "_reply")
 
-    def __init__(self, figures: Figures, reply: HttpReply, part: str) -> None:
+    def __init__(self, metrics: Metrics, reply: HttpReply, part: str) -> None:
         """``part``: of a standby, what it is."""
-        self._figures = figures
+        self._metrics = metrics
         self._reply = reply
         self._part = part
 
     def ready(self) -> None:
         """Healthy: a quorum answered."""
-        self._figures.health_success += 1
+        self._metrics.health_success += 1
         part = ((b"X-Raftkv-Part", self._part.encode()),) if self._part else ()
         self._reply.respond(200, (TEXT, *part), b'{"health":"true"}')  # scripts compare it
 
@@ -256,7 +256,7 @@ class _HealthWaiter:
 
     def fail(self) -> None:
         """Not healthy."""
-        self._figures.health_failures += 1
+        self._metrics.health_failures += 1
         self._reply.respond(503, (TEXT,), b'{"health":"false"}')
 
 
@@ -273,7 +273,7 @@ def _health(host: Host, request: HttpRequest, reply: HttpReply) -> None:
         alarms.add(AlarmType.NOSPACE.name)
     alarms -= {value for name, value in asked if name == "exclude"}
     is_alone = next((value for name, value in asked if name == "serializable"), "") == "true"
-    answer = _HealthWaiter(host.figures, reply, describe(host.standby))
+    answer = _HealthWaiter(host.metrics, reply, describe(host.standby))
     if alarms or (host.leader_id == NO_MEMBER and not is_alone):
         answer.fail()
     elif is_alone:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import PeerFigures
+from raftkv.api.measures.counters import PeerMetrics
 from raftkv.api.pages.http import JSON, HttpReply, HttpRequest, method_not_allowed
 
 PREFIX: Final = "/v2/stats/"
@@ -48,23 +48,23 @@ def _time_text(seconds: float) -> str:
 
 
 def _self(host: Host) -> dict[str, Any]:
-    figures = host.figures
+    metrics = host.metrics
     state = "StateLeader" if host.leader_id == host.member_id else "StateFollower"
-    since = figures.leader_since_s
+    since = metrics.leader_since_s
     document: dict[str, Any] = {
         "name": host.name,
         "id": f"{host.member_id:x}",
         "state": state,
-        "startTime": _time_text(figures.started_s),
+        "startTime": _time_text(metrics.started_s),
         "leaderInfo": {
             "leader": f"{host.leader_id:x}" if host.leader_id else "",
             "uptime": f"{max(time.time() - since, 0):.6f}s" if since else "0s",
-            "startTime": _time_text(since or figures.started_s),
+            "startTime": _time_text(since or metrics.started_s),
         },
     }
     now_s = time.monotonic()
     # In etcd's order; a rate of nought is left out, as its encoder does.
-    for prefix, appends in (("recv", figures.appends_received), ("send", figures.appends_sent)):
+    for prefix, appends in (("recv", metrics.appends_received), ("send", metrics.appends_sent)):
         requests, size_bytes = appends.rate(now_s)
         document[f"{prefix}AppendRequestCnt"] = appends.count
         if requests:
@@ -76,14 +76,14 @@ def _self(host: Host) -> dict[str, Any]:
 def _leader(host: Host) -> dict[str, Any]:
     """Latency to each follower over the last minute of heartbeats, in milliseconds."""
     followers = {
-        f"{member_id:x}": _follower(host.figures.peer(member_id))
+        f"{member_id:x}": _follower(host.metrics.peer(member_id))
         for member_id in sorted(host.membership.members)
         if member_id != host.member_id
     }
     return {"leader": f"{host.member_id:x}", "followers": followers}
 
 
-def _follower(peer: PeerFigures) -> dict[str, Any]:
+def _follower(peer: PeerMetrics) -> dict[str, Any]:
     samples = [seconds * 1000 for _, seconds in peer.samples]
     return {
         "latency": {

@@ -14,7 +14,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.backend import limits as backend_limits
 from raftkv.backend.environment import RowWrite
 from raftkv.backend.schema import Table
@@ -67,7 +67,7 @@ class Flushing:
         files: StoreFiles,
         replica: Replica,
         machine: Machine,
-        figures: Figures,
+        metrics: Metrics,
         committed: Index,
         synced: Callable[[Index], None],
         failed: Callable[[Exception], None],
@@ -79,7 +79,7 @@ class Flushing:
             files: what is written to.
             replica: says what is applied.
             machine: the state in memory.
-            figures: what was written is counted there.
+            metrics: what was written is counted there.
             committed: the applied index that the files have.
             synced: called whenever they have a later one.
             failed: ends the process. Rows that a flush took and did not hand over are missing in
@@ -89,7 +89,7 @@ class Flushing:
         self._files = files
         self._replica = replica
         self._machine = machine
-        self._figures = figures
+        self._metrics = metrics
         self._synced = synced
         self._failed = failed
         self._is_stopping = False
@@ -184,8 +184,8 @@ class Flushing:
 
     def _note_written(self, *, has_garbage: bool) -> int:
         """Tell forgetting what was written since the last look; how many rows that were."""
-        before, figures = self._written_count, self._figures
-        self._written_count = figures.puts + figures.deletes + self._machine.unflushed_count
+        before, metrics = self._written_count, self._metrics
+        self._written_count = metrics.puts + metrics.deletes + self._machine.unflushed_count
         written = max(self._written_count - before, 0)  # rows of v2 are counted until they go
         steps, self._flushed_bytes = divmod(self._flushed_bytes, store_limits.FORGET_STEP_BYTES)
         self._forgetting.note(written + steps, has_garbage=has_garbage)
@@ -209,7 +209,7 @@ class Flushing:
         """Hand rows to the flush thread; with ``commit`` they become durable as one state."""
         if not self._files.takes_rows:
             return
-        machine, figures = self._machine, self._figures
+        machine, metrics = self._machine, self._metrics
         unflushed = machine.take_unflushed(with_v2=commit)
         if unflushed.is_anew:
             self._uncommitted_rows, self._garbage, deleted = [], GarbageRows(), ()
@@ -218,9 +218,9 @@ class Flushing:
         self._uncommitted_rows.extend(change.row_id for change in unflushed.rows)
         self._flushed_bytes += sum([len(row) for _, row in rows])
         tombstones = sum(change.row_id & 1 for change in unflushed.rows)
-        figures.deletes += tombstones
-        figures.puts += len(rows) - tombstones
-        figures.compacted += len(deleted)
+        metrics.deletes += tombstones
+        metrics.puts += len(rows) - tombstones
+        metrics.compacted += len(deleted)
         others: list[RowWrite] = [
             (Table.V2, number.to_bytes(8, "big"), row) for number, row in unflushed.v2.items()
         ]

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from raftkv.api.admission import NORMAL, Mode, Verdict, Write, judge
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.log.segment import sync_directory
 from raftkv.raft.messages import Append
 from raftkv.replica.inputs import Input, Synced
@@ -34,7 +34,7 @@ class StoreOwner(Protocol):
 
     config: Config
     loop: asyncio.AbstractEventLoop
-    figures: Figures
+    metrics: Metrics
     stop: Callable[[str, int], None]
 
     def feed(self, happened: Input) -> None:
@@ -51,14 +51,14 @@ class MemberStore:
         self, owner: StoreOwner, opened: Opened, replica: Replica, persisted: Callable[[int], None]
     ) -> None:
         """``persisted`` gets the number of synced log writes whenever a disk thread reports."""
-        loop, figures = owner.loop, owner.figures
+        loop, metrics = owner.loop, owner.metrics
         self._owner, self._persisted = owner, persisted
         self._notify_fd = notify_fd = os.eventfd(0, os.EFD_NONBLOCK)
-        self.log = LogThread(opened.wal, notify_fd, figures.log_sync, figures.log_syncs)
-        self.files = StoreFiles(opened.environment, opened.view, notify_fd, figures.backend_commit)
+        self.log = LogThread(opened.wal, notify_fd, metrics.log_sync, metrics.log_syncs)
+        self.files = StoreFiles(opened.environment, opened.view, notify_fd, metrics.backend_commit)
         self.space = Space(paths(owner.config))
         self.flushing = Flushing(
-            loop, self.files, replica, opened.machine, figures, opened.boot.applied,
+            loop, self.files, replica, opened.machine, metrics, opened.boot.applied,
             lambda index: owner.feed(Synced(index)), owner.fail,
         )  # fmt: skip
         committed = self.flushing.when_committed

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import ApiError, Code, UnavailableError
-from raftkv.api.measures.figures import Histogram
+from raftkv.api.measures.counters import Histogram
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError

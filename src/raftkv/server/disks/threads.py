@@ -21,7 +21,7 @@ from typing import Final
 from etcdwire.data_classes import changeable
 from etcdwire.errors import ApiError, Code, UnavailableError
 from raftkv.api.admission import NORMAL, Mode
-from raftkv.api.measures.figures import Histogram
+from raftkv.api.measures.counters import Histogram
 from raftkv.backend import schema
 from raftkv.backend.environment import Environment, RowWrite
 from raftkv.backend.errors import NoSpaceError as BackendNoSpaceError

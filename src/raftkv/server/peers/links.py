@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from etcdwire.own_services.samples import UNACKNOWLEDGED_MS
 from etcdwire.release import FULL_VERSION
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.backend.pages import FORM
 from raftkv.raft.messages import Append, Commit, Heartbeat, Message
 from raftkv.replica.codecs.peer_messages import FrameReader, PeerProtocolError, encode_frame
@@ -56,7 +56,7 @@ class PeerHost(Protocol):
 
     cluster_id: ClusterId
     member_id: MemberId
-    figures: Figures
+    metrics: Metrics
 
     def peer_member(self, member_id: MemberId) -> Member | None:
         """A member of the cluster, as far as it is known."""
@@ -178,7 +178,7 @@ class PeerLink(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
         self._said = ""
         """What is wrong with this connection; empty while it stands."""
-        self._figures = host.figures.peer(member_id)
+        self._metrics = host.metrics.peer(member_id)
         self.connect()
 
     def connect(self) -> None:
@@ -288,7 +288,7 @@ class PeerLink(asyncio.Protocol):
             answer = {"error": _describe_level(level, self._host)}
         if answer.get("ok"):
             self.level = level
-            self._figures.version = str(answer.get("version", ""))
+            self._metrics.version = str(answer.get("version", ""))
             self.takes_pages = answer.get("pages") == FORM
             self._is_accepted = True
             self._is_broken = False
@@ -296,7 +296,7 @@ class PeerLink(asyncio.Protocol):
             self._said = ""
             _LOG.info("established connection with peer %x", self._member_id)
             if self._probing is None:
-                observe = self._figures.probes.observe
+                observe = self._metrics.probes.observe
                 probing = keep_probing(self.url, lambda: self._context, observe)
                 self._probing = self._loop.create_task(probing)
             self._host.peer_level(self._member_id, level)
@@ -325,7 +325,7 @@ class PeerLink(asyncio.Protocol):
         if was_accepted and not self._is_closed:
             self._attempt -= 1  # the peer answered there: its other addresses may be dead
             self._is_broken = True
-            self._figures.timeouts += isinstance(exc, TimeoutError)
+            self._metrics.timeouts += isinstance(exc, TimeoutError)
             self._host.peer_lost(self._member_id)
         self._retry()
 
@@ -340,12 +340,12 @@ class PeerLink(asyncio.Protocol):
             the frame, if there is one now.
         """
         if not self._is_accepted:
-            self._figures.send_failures += 1
+            self._metrics.send_failures += 1
             return frame
         if type(message) is Append:
             self._note_append(message)
         elif type(message) is Heartbeat:
-            self._figures.begin_trip(message.round_id, time.monotonic())
+            self._metrics.begin_trip(message.round_id, time.monotonic())
         elif type(message) is Commit and self._held.hold(message, self._loop.time()):
             if self._held_timer is None:
                 self._held_timer = self._loop.call_later(HELD_S, self._send_held)
@@ -358,11 +358,11 @@ class PeerLink(asyncio.Protocol):
         return frame
 
     def _note_append(self, message: Append) -> None:
-        now, figures = time.monotonic(), self._figures
-        self._host.figures.appends_sent.note(now, message.size_bytes)
-        if message.entries and not figures.append_sent_at:
-            figures.append_sent_at = now
-            figures.append_last = message.entries[-1].index
+        now, metrics = time.monotonic(), self._metrics
+        self._host.metrics.appends_sent.note(now, message.size_bytes)
+        if message.entries and not metrics.append_sent_at:
+            metrics.append_sent_at = now
+            metrics.append_last = message.entries[-1].index
 
     def be_prompt(self) -> None:
         """The peer asked for something: its clients wait for what is committed."""
@@ -387,7 +387,7 @@ class PeerLink(asyncio.Protocol):
         transport = self._transport
         if transport is not None and transport.get_write_buffer_size() < UNSENT_BYTES_MAX:
             data = gathered[0] if len(gathered) == 1 else b"".join(gathered)
-            self._figures.sent_bytes += len(data)
+            self._metrics.sent_bytes += len(data)
             transport.write(data)
         gathered.clear()
 
@@ -532,7 +532,7 @@ class PeerConnection(asyncio.Protocol):
                 self._close()
                 return
             if messages:
-                self._host.figures.peer(self._sender).received_bytes += len(data)
+                self._host.metrics.peer(self._sender).received_bytes += len(data)
                 self._host.receive_messages(self._sender, messages)
         elif self._plain is not None:
             self._plain.data_received(data)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final, Protocol
 
-from raftkv.api.measures.figures import Figures, PeerFigures
+from raftkv.api.measures.counters import Metrics, PeerMetrics
 from raftkv.raft.messages import (
     Append,
     AppendReply,
@@ -51,7 +51,7 @@ class PeersOwner(Protocol):
     loop: asyncio.AbstractEventLoop
     cluster_id: ClusterId
     member_id: MemberId
-    figures: Figures
+    metrics: Metrics
 
     def feed(self, happened: Input) -> None:
         """Take one input in the next turn."""
@@ -101,7 +101,7 @@ class Peers:
         """``known``: the members at a join; the beginning of the log may lack some."""
         self.cluster_id = owner.cluster_id
         self.member_id = owner.member_id
-        self.figures = owner.figures
+        self.metrics = owner.metrics
         self.peer_context = context
         self.feed = owner.feed
         self._owner = owner
@@ -281,7 +281,7 @@ class Peers:
             elif type(message) is Append:
                 if not self._store.takes(message):
                     continue  # as if lost; a rejection would have the leader send it again at once
-                self.figures.appends_received.note(time.monotonic(), message.size_bytes)
+                self.metrics.appends_received.note(time.monotonic(), message.size_bytes)
             elif type(message) in _QUESTIONS and sender in self._links:
                 self._links[sender].be_prompt()
             elif type(message) is LeaderTime:
@@ -292,14 +292,14 @@ class Peers:
         self._owner.feed_messages(received)
 
     def _note_round_trip(self, sender: MemberId, round_id: int) -> None:
-        peer = self.figures.peer(sender)
+        peer = self.metrics.peer(sender)
         elapsed = peer.end_trip(round_id, time.monotonic())
         if elapsed is not None:
             peer.round_trip.observe(elapsed)
             peer.samples.append((time.time(), elapsed))
             self._note_distance(sender, peer)
 
-    def _note_distance(self, member_id: MemberId, peer: PeerFigures) -> None:
+    def _note_distance(self, member_id: MemberId, peer: PeerMetrics) -> None:
         """The quickest of the last round trips counts: a busy machine is not far away."""
         latest = list(islice(reversed(peer.samples), DISTANCE_SAMPLES))
         is_far = len(latest) == DISTANCE_SAMPLES and min(took_s for _, took_s in latest) > FAR_S
@@ -308,14 +308,14 @@ class Peers:
             self.feed(PeerDistance(member_id, is_far))
 
     def _note_append(self, sender: MemberId, match: Index) -> None:
-        peer = self.figures.peer(sender)
+        peer = self.metrics.peer(sender)
         if peer.append_sent_at and match >= peer.append_last:
             peer.appends.append(time.monotonic() - peer.append_sent_at)
             peer.append_sent_at = 0.0
 
     def peer_lost(self, member_id: MemberId) -> None:
         """The connection to a peer broke. What was sent by it is not waited for."""
-        self.figures.peer(member_id).forget_unanswered()
+        self.metrics.peer(member_id).forget_unanswered()
         self.feed(Unreachable(member_id))
 
     def peer_level(self, member_id: MemberId, level: int) -> None:
@@ -332,7 +332,7 @@ class Peers:
 
     def incoming_opened(self, member_id: MemberId, urls: tuple[str, ...], close: Close) -> None:
         """A peer connected for its messages. Its answers were dropped while it had no connection."""
-        self.figures.peer(member_id).forget_unanswered()
+        self.metrics.peer(member_id).forget_unanswered()
         self._incoming[member_id].append(close)
         strangers = self._told.keys() - self.membership.members.keys()
         is_welcome = member_id in self.membership.members or len(strangers) < STRANGERS_MAX

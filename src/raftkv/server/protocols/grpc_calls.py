@@ -11,7 +11,7 @@ from etcdwire.errors import ApiError, Code
 from etcdwire.http import frames, grpc
 from raftkv.api.calls import BodyWriter
 from raftkv.api.dispatch import OpenCall
-from raftkv.api.measures.figures import Outcome
+from raftkv.api.measures.counters import Outcome
 from raftkv.server import limits
 from raftkv.server.protocols.http2_carrier import CallCarrier
 

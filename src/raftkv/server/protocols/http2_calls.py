@@ -19,7 +19,7 @@ from etcdwire.http.http2_head import Delivery, Head
 from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from raftkv.api.dispatch import Client, Dispatcher, too_large
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import MethodCounter, Outcome
+from raftkv.api.measures.counters import MethodCounter, Outcome
 from raftkv.api.pages.http import TEXT, Feed, HttpRequest, split_target, streams_body
 from raftkv.api.services import RANGE_PATH, STREAMED, UNARY_BY_PATH, Streamed, Unary
 from raftkv.api.v3.kv import range_of_age
@@ -86,7 +86,7 @@ class Http2Calls:
         self._streams: dict[int, StreamedCall] = {}
         self._closers: dict[int, Callable[[], None]] = {}
         self._feeds: dict[int, Feed] = {}
-        self._counters = host.figures.methods
+        self._counters = host.metrics.methods
         self._whole_limit = host.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
         self.dispatcher = Dispatcher(host, connection, id(self))
         self.expired: set[int] = set()

@@ -8,7 +8,7 @@ from typing import Protocol
 from etcdwire.http import frames
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_head import Head
-from raftkv.api.measures.figures import Outcome
+from raftkv.api.measures.counters import Outcome
 from raftkv.api.pages.http import Headers
 
 

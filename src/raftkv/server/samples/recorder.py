@@ -27,7 +27,7 @@ from etcdwire.own_services.samples import (
 from etcdwire.own_services.standby import is_stop_mark
 from raftkv.api.admission import Mode
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import Histogram
+from raftkv.api.measures.counters import Histogram
 from raftkv.replica.state.standby import Phase
 from raftkv.server.samples.conditions import Conditions
 from raftkv.server.samples.machine import (
@@ -39,7 +39,7 @@ from raftkv.server.samples.machine import (
 from raftkv.server.samples.ring import SampleRing, pack
 from raftkv.server.samples.standstills import Standstills
 from raftkv.server.samples.times import RevisionTimes
-from raftkv.server.sockets.connection import AcceptFigures
+from raftkv.server.sockets.connection import AcceptMetrics
 from raftkv.values import MemberId
 
 TIMES_FILE: Final = "revision-times"
@@ -160,11 +160,11 @@ class Recorder:
         self._lag_s = max(self._lag_s, now_s - self._due_s)
         self._note_second(wall_s)
         self._note_conditions()
-        host, figures = self._host, self._host.figures
+        host, metrics = self._host, self._host.metrics
         sync_s = self._open_sync.look(
-            now_s, host.replica.last_index, figures.log_sync.count, is_disk_full=host.is_disk_full
+            now_s, host.replica.last_index, metrics.log_sync.count, is_disk_full=host.is_disk_full
         )
-        rows, commits = figures.puts + figures.deletes, figures.backend_commit.count
+        rows, commits = metrics.puts + metrics.deletes, metrics.backend_commit.count
         commit_s = self._open_commit.look(now_s, rows, commits, is_disk_full=host.is_disk_full)
         if now_s - self._taken_s >= self._interval_s:
             sample = self._take(now_s, wall_s)
@@ -173,7 +173,7 @@ class Recorder:
             if self._ring is not None:
                 self._to_write.put(partial(self._ring.write, sample.ended_ms, pack(sample)))
             self._taken_s = now_s
-            self._lag_s = self._collection_s = figures.worker_lag_s = 0.0
+            self._lag_s = self._collection_s = metrics.worker_lag_s = 0.0
         self._due_s = time.monotonic() + LOOK_S
         self._host.call_later(LOOK_S, self._look)
 
@@ -196,19 +196,19 @@ class Recorder:
 
     def _note_second(self, now_s: float) -> None:
         """What a chart of the last minute shows."""
-        host, figures = self._host, self._host.figures
-        activity = figures.activity
+        host, metrics = self._host, self._host.metrics
+        activity = metrics.activity
         if activity.is_noted(now_s):
             return
         others = [one for one in host.membership.members if one != host.member_id]
         leads = host.leader_id == host.member_id  # others ask only now and then
-        trips = {i: figures.peers[i].samples for i in others if leads and i in figures.peers}
-        syncs = figures.log_sync.count, list(figures.log_syncs)
+        trips = {i: metrics.peers[i].samples for i in others if leads and i in metrics.peers}
+        syncs = metrics.log_sync.count, list(metrics.log_syncs)
         activity.note(now_s, count_writes(host), syncs, trips)
         activity.note_silence(now_s, (one for one in others if host.peer_trouble(one)))
 
     def _take(self, now_s: float, wall_s: float) -> MemberSample:
-        host, figures = self._host, self._host.figures
+        host, metrics = self._host, self._host.metrics
         former, counts = self._former, _Counts(host)
         self._former, refusals = counts, self._refusals.take()
         seconds = max(now_s - self._taken_s, 0.001)
@@ -234,9 +234,9 @@ class Recorder:
             failed=counts.failed - former.failed,
             syncs=syncs,
             sync_mean_us=int((counts.sync_s - former.sync_s) / syncs * 1e6) if syncs else 0,
-            sync_longest_us=_take_peak_us(figures.log_sync),
+            sync_longest_us=_take_peak_us(metrics.log_sync),
             lag_us=int(self._lag_s * 1e6),
-            worker_lag_us=int(figures.worker_lag_s * 1e6),
+            worker_lag_us=int(metrics.worker_lag_s * 1e6),
             workers_lost=counts.workers_lost - former.workers_lost,
             collection_us=int(self._collection_s * 1e6),
             cpu_own=int((counts.cpu_s - former.cpu_s) / seconds * 1000),
@@ -275,7 +275,7 @@ class Recorder:
         for member_id in self._host.membership.members:
             if member_id == self._host.member_id:
                 continue
-            peer = self._host.figures.peers.get(member_id)
+            peer = self._host.metrics.peers.get(member_id)
             trips = counts.trips.get(member_id, 0) - former.trips.get(member_id, 0)
             trips_s = counts.trips_s.get(member_id, 0) - former.trips_s.get(member_id, 0)
             trouble = shorten_trouble(troubles.get(member_id, ""))
@@ -317,24 +317,24 @@ class _Counts:
     """What only grows, at one moment."""
 
     def __init__(self, host: Host) -> None:
-        figures = host.figures
-        self.leader_changes = max(figures.leader_changes - 1, 0)  # the first leader is no change
-        self.failed = figures.proposals_failed
+        metrics = host.metrics
+        self.leader_changes = max(metrics.leader_changes - 1, 0)  # the first leader is no change
+        self.failed = metrics.proposals_failed
         self.writes = count_writes(host)
-        self.syncs = figures.log_sync.count
-        self.sync_s = figures.log_sync.total
-        self.trips = {one: peer.round_trip.count for one, peer in figures.peers.items()}
-        self.trips_s = {one: peer.round_trip.total for one, peer in figures.peers.items()}
-        self.timeouts = {one: peer.timeouts for one, peer in figures.peers.items()}
+        self.syncs = metrics.log_sync.count
+        self.sync_s = metrics.log_sync.total
+        self.trips = {one: peer.round_trip.count for one, peer in metrics.peers.items()}
+        self.trips_s = {one: peer.round_trip.total for one, peer in metrics.peers.items()}
+        self.timeouts = {one: peer.timeouts for one, peer in metrics.peers.items()}
         self.cpu_s = time.process_time()
-        self.received_bytes = figures.received_bytes
-        self.sent_bytes = figures.sent_bytes
-        self.calls = {path: counter.started for path, counter in figures.methods.items()}
+        self.received_bytes = metrics.received_bytes
+        self.sent_bytes = metrics.sent_bytes
+        self.calls = {path: counter.started for path, counter in metrics.methods.items()}
         self.clock_offset_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
         self.compacted = host.machine.kv.compact_revision
-        self.workers_lost = figures.workers_lost
-        self.accepted = AcceptFigures.accepted
-        self.delayed = AcceptFigures.delayed
+        self.workers_lost = metrics.workers_lost
+        self.accepted = AcceptMetrics.accepted
+        self.delayed = AcceptMetrics.delayed
         self.machine: MachineCounters | None = None
         try:
             self.machine = read_counters()

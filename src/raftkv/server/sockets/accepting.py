@@ -22,7 +22,7 @@ from raftkv.server.process.throttle import Throttle
 from raftkv.server.sockets.connection import (
     CLIENT_DESCRIPTORS_END,
     CONNECTIONS_MAX,
-    AcceptFigures,
+    AcceptMetrics,
     address_of,
     note_refusal,
 )
@@ -79,13 +79,13 @@ class Acceptor:
                     raise
                 self._wait_for_room(error)
                 return
-            AcceptFigures.accepted += 1
+            AcceptMetrics.accepted += 1
             accepted.setblocking(False)
             self._take(accepted)
 
     def _wait_for_room(self, error: OSError) -> None:
         """No descriptor is left: the backlog keeps callers until there is one."""
-        AcceptFigures.delayed += 1
+        AcceptMetrics.delayed += 1
         if self._warnings.admit(self._loop.time()):
             _LOG.warning("cannot accept on %s: %s", self._listening.getsockname(), error.strerror)
         if self._make_room():

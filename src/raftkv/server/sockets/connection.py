@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, Protocol, cast
 
 from etcdwire.http import frames
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.server import limits
 from raftkv.server.process.throttle import Throttle
@@ -55,7 +55,7 @@ Plane = Callable[[HttpRequest, HttpReply], None]
 _LOG: Final = logging.getLogger("raftkv.connections")
 
 
-class AcceptFigures:
+class AcceptMetrics:
     """Of all listening sockets of this process; they only grow."""
 
     accepted = 0
@@ -118,7 +118,7 @@ class Connections:
         self.takes_common_names = False
         """Whether the listener demands client certificates, so that their CN is a user's name."""
         self.open: set[Connection] = set()
-        self.traffic = Figures()
+        self.traffic = Metrics()
         """Where bytes are counted; a member puts its own here."""
         self.on_empty: Callable[[], None] = lambda: None
         """Called when the last connection is gone."""
@@ -503,8 +503,8 @@ def use_all_descriptors() -> None:
 
 def note_refusal(caller: str) -> None:
     """Count and log a connection that is closed to spare its descriptor."""
-    AcceptFigures.delayed += 1
-    if AcceptFigures.refusals.admit(time.monotonic()):
+    AcceptMetrics.delayed += 1
+    if AcceptMetrics.refusals.admit(time.monotonic()):
         _LOG.warning("refused %s: too many connections are open", caller)
 
 

@@ -18,7 +18,7 @@ from raftkv.api.audit.lines import AuditSink, Sender
 from raftkv.api.audit.puts import audit_failed_put
 from raftkv.api.dispatch import may_batch
 from raftkv.api.host import Host
-from raftkv.api.measures.figures import MethodCounter
+from raftkv.api.measures.counters import MethodCounter
 from raftkv.api.services import RANGE_PATH
 from raftkv.api.waiters import error_of
 from raftkv.replica.codecs.commands import CommandKind
@@ -69,7 +69,7 @@ class GatheredCalls:
             for connection, slot, request, message, _ in items:
                 self._call_alone(connection, slot, request, grpc.frame(message))
             return
-        counter = host.figures.methods[path]
+        counter = host.metrics.methods[path]
         if is_write:
             self._write_keys(items, counter)
             return

@@ -18,7 +18,7 @@ from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.process.python import list_module_command
 from raftkv.server.process.throttle import Throttle
 from raftkv.server.settings.config import Config
-from raftkv.server.sockets.connection import AcceptFigures, Plane
+from raftkv.server.sockets.connection import AcceptMetrics, Plane
 from raftkv.server.sockets.listeners import Bound
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.workers import frames as f
@@ -130,7 +130,7 @@ class Workers:
         """A worker ended; its clients connect again."""
         self._all.remove(worker)
         if not self.is_stopping:
-            self.host.figures.workers_lost += 1
+            self.host.metrics.workers_lost += 1
             _LOG.warning("a worker process ended (%s): starting another one", reason)
             self.loop.call_later(RESTART_PAUSE_S, self._start_one)
 
@@ -223,9 +223,9 @@ class _Worker:
             self._open(connection, *f.load_values(body))
         elif kind == f.TRAFFIC:
             received, sent = f.load_values(body)
-            figures = self._pool.host.figures
-            figures.received_bytes += received
-            figures.sent_bytes += sent
+            metrics = self._pool.host.metrics
+            metrics.received_bytes += received
+            metrics.sent_bytes += sent
         elif kind == f.STRAIN:
             self._note_strain(*f.load_values(body))
         elif kind == f.READY:
@@ -233,9 +233,9 @@ class _Worker:
             self._pool.hand_over_waiting()
 
     def _note_strain(self, lag_s: float, refused: int) -> None:
-        figures = self._pool.host.figures
-        figures.worker_lag_s = max(figures.worker_lag_s, lag_s)
-        AcceptFigures.delayed += refused
+        metrics = self._pool.host.metrics
+        metrics.worker_lag_s = max(metrics.worker_lag_s, lag_s)
+        AcceptMetrics.delayed += refused
 
     def _call_alone(self, connection: int, slot: int, request: int, message: bytes) -> None:
         carried = self.connections.get(connection)

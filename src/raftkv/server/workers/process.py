@@ -25,7 +25,7 @@ from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.accepting import Handshakes
 from raftkv.server.sockets.connection import (
     CLIENT_DESCRIPTORS_END,
-    AcceptFigures,
+    AcceptMetrics,
     Codec,
     Connection,
     Connections,
@@ -221,7 +221,7 @@ class _Worker:
 
     def _report_strain(self, due_s: float, reported: int) -> None:
         """For the member's samples: it notices nothing of what keeps clients waiting here."""
-        now_s, refused = time.monotonic(), AcceptFigures.delayed
+        now_s, refused = time.monotonic(), AcceptMetrics.delayed
         self._loop.call_later(LOOK_S, self._report_strain, now_s + LOOK_S, refused)
         if now_s - due_s > USUAL_LAG_S or refused > reported:
             self._link.send(f.pack_values(f.STRAIN, 0, 0, now_s - due_s, refused - reported))
@@ -278,7 +278,7 @@ class _Worker:
                 return
             self._has_heard = True  # a member that goes on may accept before it sends a frame
             if not descriptors:  # none was free, so the kernel has closed the connection
-                AcceptFigures.delayed += 1
+                AcceptMetrics.delayed += 1
             for descriptor in descriptors:
                 if descriptor >= CLIENT_DESCRIPTORS_END:  # the rest is for certificate files
                     note_refusal("a client")

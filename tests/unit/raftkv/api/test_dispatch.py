@@ -106,7 +106,7 @@ def test_a_call_that_requires_a_leader_fails_at_once_without_one(method, transpo
     if transport == "json":
         assert stream.headers[b":status"] == b"503"
         assert json.loads(stream.data)["message"] == "etcdserver: no leader"
-    counter = member.host.figures.methods[method.path]
+    counter = member.host.metrics.methods[method.path]
     assert (counter.started, counter.ok, counter.failed) == (1, 0, {Code.UNAVAILABLE: 1})
 
 
@@ -131,7 +131,7 @@ def test_every_call_is_counted_once(method, transport):
     member.call(method, transport)
     member.host.deliver_once()
     member.end.abort()
-    counter = member.host.figures.methods[method.path]
+    counter = member.host.metrics.methods[method.path]
     member.host.later.clear()  # a long poll holds its call
     assert counter.started == counter.ok + sum(counter.failed.values()) == 1
 
@@ -144,7 +144,7 @@ def test_traffic_metrics_count_messages_and_nothing_else(transport):
         assert member.call(PUT, transport, request) == Code.OK
     member.send(((b":method", b"GET"), (b":scheme", b"http"), (b":path", b"/metrics")), b"")
     response = member.host.call("Put", request).body
-    assert member.host.figures.methods[PUT.path].ok == 5
+    assert member.host.metrics.methods[PUT.path].ok == 5
     traffic = "etcd_network_client_grpc_{}_bytes_total"
     assert member.read_metric(traffic.format("received")) == 5 * len(encode(request))
     assert member.read_metric(traffic.format("sent")) == 5 * len(response)

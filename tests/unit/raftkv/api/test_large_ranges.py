@@ -97,7 +97,7 @@ def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() ->
     carrier = Mock(session=session, expired=set(), begun={})
     member.audit = sink = Sink(reads=True)
     request = m.RangeRequest(b"k", b"l")
-    call = UnaryCall(carrier, 1, member.figures.methods[RANGE_PATH])
+    call = UnaryCall(carrier, 1, member.metrics.methods[RANGE_PATH])
     call = audit(member, call, RANGE_PATH, encode(request), NO_SENDER)
     large_ranges.answer(member, 0, call, request)
     (walk,) = [one for one in gc.get_referrers(member.machine.kv) if isinstance(one, RangeWalk)]

@@ -1,4 +1,4 @@
-"""Figures that need more than a counter."""
+"""Metrics that need more than a counter."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replication import proposals
 from raftkv.replication.proposals import WINDOW, NotAppliedError, Proposals
@@ -59,9 +59,9 @@ def test_a_large_command_is_proposed_alone(monkeypatch) -> None:
 
 def test_a_command_that_is_lost_is_no_failed_write_of_a_client() -> None:
     leader: Any = Leader()
-    made, figures = Proposals(leader), Figures()
+    made, metrics = Proposals(leader), Metrics()
     made.submit(b"rows")
-    notify_failed(Rejected([leader.waiting[0][1]], Rejection.NO_LEADER), figures)
+    notify_failed(Rejected([leader.waiting[0][1]], Rejection.NO_LEADER), metrics)
     with pytest.raises(NotAppliedError):
         made.finish()
-    assert figures.proposals_failed == 0
+    assert metrics.proposals_failed == 0

@@ -73,7 +73,7 @@ def test_quorum_checks_do_not_hide_a_faster_disk(monkeypatch: pytest.MonkeyPatch
         membership=SimpleNamespace(members=members, voters=tuple(members)),
         progress=lambda: {i: SimpleNamespace(is_active=False, was_active=i == 3) for i in (2, 3)},
         peer_trouble=lambda _: "",
-        figures=SimpleNamespace(
+        metrics=SimpleNamespace(
             log_syncs=[0.5] * 10, peer=lambda _: SimpleNamespace(appends=[0.001] * 10)
         ),
         transfer_leadership=lambda member, _: chosen.append(member),

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.api.measures.figures import Figures
+from raftkv.api.measures.counters import Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.log.wal import Metadata, Wal, read_log
 from raftkv.replica.effects import Persist
@@ -78,9 +78,9 @@ def test_no_small_write_overtakes_one_that_waits_for_space(
         may_answer.set()
         writer.join()
 
-    figures, notify_fd = Figures(new_method_counters()), os.eventfd(0)
+    metrics, notify_fd = Metrics(new_method_counters()), os.eventfd(0)
     with closing(Wal.create(tmp_path / "wal", Metadata(7, 3), segment_bytes=SEGMENT_BYTES)) as wal:
-        log = LogThread(wal, notify_fd, figures.log_sync, deque())
+        log = LogThread(wal, notify_fd, metrics.log_sync, deque())
         writer = threading.Thread(target=log.work)
         with monkeypatch.context() as patches:
             patches.setattr(os, "posix_fallocate", refuse)
@@ -109,10 +109,10 @@ def test_a_write_that_hangs_counts_for_the_samples(
         now_s = 8.0
         return write(descriptor, data)
 
-    figures = Figures(new_method_counters())
+    metrics = Metrics(new_method_counters())
     with closing(Wal.create(tmp_path / "wal", Metadata(7, 3))) as wal, monkeypatch.context() as on:
-        log = LogThread(wal, -1, figures.log_sync, deque())
+        log = LogThread(wal, -1, metrics.log_sync, deque())
         on.setattr(os, "write", write_late)
         on.setattr(time, "monotonic", lambda: now_s)
         assert log.write_inline([Persist(1, None, [entry(1, 10)], None, must_sync=True)])
-    assert (figures.log_sync.peak, figures.log_sync.total) == (8, 0)
+    assert (metrics.log_sync.peak, metrics.log_sync.total) == (8, 0)

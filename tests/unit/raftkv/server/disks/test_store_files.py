@@ -19,7 +19,7 @@ from etcdwire.hot import encode_tombstone
 from etcdwire.messages import PutRequest
 from etcdwire.protobuf import encode
 from raftkv.api.admission import Mode
-from raftkv.api.measures.figures import Histogram
+from raftkv.api.measures.counters import Histogram
 from raftkv.backend import environment as backend
 from raftkv.backend import limits as backend_limits
 from raftkv.backend.environment import Environment

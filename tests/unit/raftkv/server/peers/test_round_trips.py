@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.api.measures.figures import Figures, PeerFigures
+from raftkv.api.measures.counters import Metrics, PeerMetrics
 from raftkv.server.member import LocalMember
 from raftkv.server.peers.peers import Peers
 from raftkv.values import NO_MEMBER
@@ -12,12 +12,12 @@ from raftkv.values import NO_MEMBER
 
 def test_an_answer_in_a_later_term_ends_no_trip_of_a_former_one():
     """The member may lead again hours later, and ``diagnose`` would blame the network."""
-    figures = Figures()
-    peer = figures.peer(2)
+    metrics = Metrics()
+    peer = metrics.peer(2)
     peer.begin_trip(1, 1.0)
     peer.append_sent_at = 1.0
     member = SimpleNamespace(
-        figures=figures,
+        metrics=metrics,
         leader_id=NO_MEMBER,
         term=3,
         _note_distance=lambda *_: None,
@@ -33,7 +33,7 @@ def measure(trip_s: float, rounds: range, lost: range) -> list[float]:
     """The trips in the second half of 200 heartbeats, some of which begin a round of reads."""
     events = [(n / 10, False, n) for n in range(1, 200)]
     events += [(n / 10 + trip_s, True, n) for n in range(1, 200) if n not in lost]
-    peer, trips = PeerFigures(), []
+    peer, trips = PeerMetrics(), []
     for now_s, is_answer, number in sorted(events):
         round_id = number if number in rounds else 0
         if not is_answer:

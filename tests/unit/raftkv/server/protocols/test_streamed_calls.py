@@ -56,7 +56,7 @@ def test_calls_that_a_client_gives_up_count_as_handled(is_reset: bool) -> None:
         client.connection.data_received(client.session.take_output())
     else:
         client.abort()
-    methods = client.host.figures.methods
+    methods = client.host.metrics.methods
     assert methods[WATCH].failed == methods[LOCK].failed == {Code.CANCELLED: 1}
     assert all(one.started == one.ok + sum(one.failed.values()) for one in methods.values())
 

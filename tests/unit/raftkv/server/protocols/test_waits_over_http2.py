@@ -86,7 +86,7 @@ def test_an_observer_that_does_not_read(client: ClientEnd) -> None:
     for _ in range(BEYOND_LIMIT):
         host.must("Put", m.PutRequest(b"e/1", bytes(VALUE_BYTES)), m.PutResponse)
         host.deliver()
-    assert host.figures.methods[path].failed == {Code.RESOURCE_EXHAUSTED: 1}
+    assert host.metrics.methods[path].failed == {Code.RESOURCE_EXHAUSTED: 1}
     assert not host.machine.hub.watchers_count
 
 

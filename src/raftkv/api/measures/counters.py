@@ -180,7 +180,7 @@ class AppendRate:
 
 
 @changeable
-class PeerFigures:
+class PeerMetrics:
     """One other member, as this one reaches it."""
 
     round_trip: Histogram = field(default_factory=lambda: Histogram(ROUND_TRIP_BUCKETS_S))
@@ -240,12 +240,12 @@ class PeerFigures:
 
 
 @changeable
-class Figures:
+class Metrics:
     """All of one member."""
 
     methods: dict[bytes, MethodCounter] = field(default_factory=dict)
     """By path."""
-    peers: dict[MemberId, PeerFigures] = field(default_factory=dict)
+    peers: dict[MemberId, PeerMetrics] = field(default_factory=dict)
     activity: Activity = field(default_factory=Activity)
     appends_sent: AppendRate = field(default_factory=AppendRate)
     appends_received: AppendRate = field(default_factory=AppendRate)
@@ -274,7 +274,7 @@ class Figures:
     """A turn that takes longer counts as slow."""
     slow_turns: int = 0
     longest_turn_s: float = 0.0
-    """The longest that the loop was busy with one turn since the figures were last read."""
+    """The longest that the loop was busy with one turn since the metrics were last read."""
     longest_lag_s: float = 0.0
     """By how much a tick came too late: what any other event had to wait."""
     worker_lag_s: float = 0.0
@@ -289,9 +289,9 @@ class Figures:
             self.slow_turns += 1
             _LOG.warning("a turn of the loop took %.0f ms: all clients waited", seconds * 1000)
 
-    def peer(self, member_id: MemberId) -> PeerFigures:
-        """The figures of one peer, made on demand."""
+    def peer(self, member_id: MemberId) -> PeerMetrics:
+        """The metrics of one peer, made on demand."""
         found = self.peers.get(member_id)
         if found is None:
-            found = self.peers[member_id] = PeerFigures()
+            found = self.peers[member_id] = PeerMetrics()
         return found
