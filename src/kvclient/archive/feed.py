@@ -33,6 +33,7 @@ class FeedCursor(Cursor):
 
     taken: Batch = ([], set())
     """The last batch."""
+    needs_leases = False
     cluster_id = 0
     """The sender of the current stream, or 0: etcd's gRPC proxy may name none at first."""
 
@@ -134,7 +135,8 @@ class ChangeFeed(Watch):
                 return
             self._dials_count = 0
             cursor.see_cluster(cluster_id)
-            cursor.take_rows(rows, {lease for row in rows if (lease := lease_of(row[1]))})
+            leases = {lease_of(row[1]) for row in rows} if cursor.needs_leases else set()
+            cursor.take_rows(rows, leases - {0})
             yield m.WatchResponse()
 
     def _dial(self, limit_s: float) -> Connection:

@@ -105,6 +105,8 @@ def look_at_any(client: Client) -> tuple[int, Look, RequestError | None]:
 class RowCursor(FeedCursor):
     """The archiver's position. It refuses another history, and drops the repeated revision."""
 
+    needs_leases = True
+
     def __init__(self, collector: Collector) -> None:
         super().__init__(collector.next_revision - 1)
         self._newest = collector.newest

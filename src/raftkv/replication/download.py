@@ -46,11 +46,7 @@ class Download:
         """What was free for the last attempt that failed."""
 
     def demand_due(self) -> None:
-        """Wait after a failure; for room no longer once the disk has more.
-
-        Raises:
-            NotAppliedError: a while ago there was no room, or the snapshot could not be read.
-        """
+        """Raise ``NotAppliedError`` while backing off. More free space ends the wait for room."""
         if self._unreadable.is_waiting(self._clock()):
             raise NotAppliedError(self._unreadable.reason)
         if not self._no_room.is_waiting(self._clock()):
@@ -61,11 +57,7 @@ class Download:
 
     @contextmanager
     def fetch(self, save: Callable[[Path], None]) -> Iterator[Path]:
-        """The file that ``save`` writes; nothing stays of it.
-
-        Raises:
-            NotAppliedError: there is no room; or see ``demand_due``.
-        """
+        """Yield the file that ``save`` writes, and delete it. A full disk is ``NotAppliedError``."""
         self.demand_due()
         with self._turn:
             began_s = self._clock()

@@ -6,6 +6,7 @@ import logging
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from copy import copy
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -25,7 +26,6 @@ from raftkv.replica.state.standby import (
     Phase,
     StandbyCommand,
     StandbyOp,
-    encode_standby,
     read_description,
 )
 from raftkv.replication import etcd_stop
@@ -40,9 +40,10 @@ from raftkv.replication.proposals import (
     is_successor,
     list_client_urls,
     list_names,
+    propose,
 )
 from raftkv.replication.raftkvd_stop import StoppedRaftkvd, announce
-from raftkv.replication.session import compare_header
+from raftkv.replication.session import ReplicaPosition
 from raftkv.replication.settings import FollowSettings
 from raftkv.replication.source import STALE, Source
 from raftkv.replication.state import Stage, State
@@ -109,21 +110,15 @@ class _Local:
     term: int
     """The only one in which answers count that were asked for now: a later leader asks again."""
     number: int
-    is_standby: bool
-    is_following: bool
-    """Whether its copy is complete."""
-    source_id: int
-    promoted_at: int
-    revision: int
+    position: ReplicaPosition
     compact_revision: int
     leases: dict[int, int]
     """Seconds by lease."""
     auth: AuthState
 
-    def refuse_fork(self, header: ResponseHeader) -> None:
-        """Raise ``NotAppliedError`` for a response that cannot belong to the keys that are here."""
-        if self.is_following and compare_header(self.source_id, self.revision, header).is_forked:
-            raise NotAppliedError(FOREIGN)
+    @property
+    def is_following(self) -> bool:
+        return self.position.state.phase == Phase.FOLLOWING
 
 
 def _describe_retirement(successor: str) -> str:
@@ -146,7 +141,7 @@ class MetadataPoller:
         self._number = 0
         """The number of the standby's copy at the last poll."""
         self._slow_poll_at_s = 0.0
-        self._timed_leases: dict[int, None] = {}
+        self._timed_leases: list[int] = []
         """Leases that have the primary's TTL here, the least recently polled first."""
 
     def run(self) -> None:
@@ -177,13 +172,14 @@ class MetadataPoller:
         replication, asked_at_s = self.replication, time.monotonic()
         here = ask_loop(self._host, self._read_here)
         header = self._ask_primary(here)
-        if here.is_standby and self._has_taken_over(here, header):
+        is_standby = here.position.state.phase in (Phase.COPYING, Phase.FOLLOWING)
+        if is_standby and self._has_taken_over(here, header):
             return
         if retirement := replication.state.retirement:
             if is_whole:
                 raise NotAppliedError(retirement)
             return
-        replication.send(State.polled, asked_at_s, header.revision, here.revision)
+        replication.send(State.polled, asked_at_s, header.revision, here.position.revision)
         if here.is_following and not is_whole:
             self._check_session(here, header.revision)
         if here.is_following and self._may_copy(is_whole=is_whole):
@@ -220,10 +216,14 @@ class MetadataPoller:
         if self._due.note(time.monotonic(), revision):
             due = self._due.revision
             replication.send(State.revision_due, due)
-            if here.revision < due and is_lagging(client, replication.state.endpoint, due):
+            if here.position.revision < due and is_lagging(
+                client, replication.state.endpoint, due
+            ):
                 replication.end_session()
         expected = revision if self._is_etcd and not replication.state.error else 0
-        if self._stall.note(time.monotonic(), here.revision, expected) and is_proxy(client):
+        if self._stall.note(time.monotonic(), here.position.revision, expected) and is_proxy(
+            client
+        ):
             _LOG.warning(STALLED)
             replication.end_session()
 
@@ -236,16 +236,13 @@ class MetadataPoller:
         return is_whole or time.monotonic() >= self.replication.state.trusted_at_s
 
     def _ask_primary(self, here: _Local) -> ResponseHeader:
-        """The header of a linearizable read, by a member that has all that was here before.
-
-        Raises:
-            NotAppliedError: it has not. Its users and leases do not belong to the keys that are here.
-        """
+        """Return the header of a linearizable read, unless it reveals a fork."""
         if here.number != self._number:  # the connection may still lead to the former primary
             self.source.client.close()
             self._number = here.number
         header = self.source.read_header()
-        here.refuse_fork(header)
+        if here.position.is_forked_from(header):
+            raise NotAppliedError(FOREIGN)
         return header
 
     def _copy_metadata(self, *, is_whole: bool) -> None:
@@ -272,10 +269,7 @@ class MetadataPoller:
 
         An older etcd serves a watch that lags, and is just at that revision, without its deletions. Then
         more keys are here than there, unless they were created again before a later compaction. Until
-        the compaction is here, each leader and promotion asks.
-
-        Raises:
-            NotAppliedError: it has; a new copy follows.
+        the compaction is here, each leader and promotion asks. A loss is reported as a fork.
         """
         source = self.source
         if not self._is_etcd or not may_withhold_deletions(source.client):
@@ -299,7 +293,8 @@ class MetadataPoller:
         is_doubted, users = not state.are_users_verified, None
         is_changed = has_changed(client, here.auth, is_doubted=is_doubted)
         if (is_changed or is_doubted) and (response := request_users(client)):
-            here.refuse_fork(response.header or ResponseHeader())
+            if here.position.is_forked_from(response.header or ResponseHeader()):
+                raise NotAppliedError(FOREIGN)
             users = response.rows
         elif is_changed:
             users = self._fetch_users(here)
@@ -310,11 +305,7 @@ class MetadataPoller:
             self.replication.send(State.users_verified, state.epoch)
 
     def _fetch_users(self, here: _Local) -> list[KeyValue]:
-        """The primary's users and roles, from a snapshot.
-
-        Raises:
-            Unavailable: a proxy gave the call for it to a member that is out of date.
-        """
+        """Read the users from a snapshot. Raises ``Unavailable`` if a stale member sent it."""
         source = self.source.pin(self._ask_primary(here))
         save = partial(source.save_snapshot, is_over=self.replication.stopped.is_set)
         with closing(source.client):
@@ -328,9 +319,7 @@ class MetadataPoller:
     def _propose(self, here: _Local, command: StandbyCommand, *, is_whole: bool) -> None:
         self._ask_primary(here)  # another cluster may have answered since
         if self._may_copy(is_whole=is_whole):
-            proposals = Proposals(self._host, term=here.term)
-            proposals.submit(encode_standby(command))
-            proposals.finish()
+            propose(self._host, command, here.term)
 
     def _copy_leases(self, here: _Local, asked: Sequence[int], proposals: Proposals) -> None:
         """Replicate how long leases of the primary are granted for, as far as that is not here."""
@@ -340,15 +329,13 @@ class MetadataPoller:
             for command in split_leases(found, here.number):
                 proposals.submit(command)
             proposals.finish()
-        timed = self._timed_leases
-        others = {lease_id: None for lease_id in timed if lease_id not in times}
-        self._timed_leases = {**others, **dict.fromkeys(times)}
+        others = [lease_id for lease_id in self._timed_leases if lease_id not in times]
+        self._timed_leases = [*others, *times]
 
     def _choose_leases(self, here: _Local, listed: Sequence[int], *, is_due: bool) -> list[int]:
         """Leases to ask for: new ones, and at times others, as an ID may have been granted again."""
         present = set(listed)
-        timed = [lease_id for lease_id in self._timed_leases if lease_id in present]
-        self._timed_leases = dict.fromkeys(timed)
+        timed = self._timed_leases = [one for one in self._timed_leases if one in present]
         others = present.difference(timed)
         if is_due:
             return [*others, *timed][:LEASES_PER_POLL]
@@ -357,41 +344,32 @@ class MetadataPoller:
         return list(unknown)[:LEASES_PER_POLL]
 
     def _has_taken_over(self, here: _Local, header: ResponseHeader) -> bool:
-        """Whether the primary has retired in our favour: then who led the switch did not finish it."""
+        """Check the primary's role. If it has retired for this standby, finish the promotion."""
         status = self.source.read_part(header)
         self._is_etcd = status is None
         # This cluster took over at that revision before. A third one, with the same ID, may have since.
-        may_be_spent = header.revision == here.promoted_at
-        if status is None or status.phase != Phase.RETIRED.name.lower():
+        may_be_spent = header.revision == here.position.state.promoted_at
+        urls, own = list_client_urls(self._host), self._host.machine.standby
+        is_for_us = status is not None and is_successor(urls, status.other)
+        if status is None or status.phase != "retired":
             self.replication.send(State.retired_for_us, 0)  # force may have let it go on
-        if status is None:
-            self._check_alarms(header, may_be_spent=may_be_spent)
-            return False
-        is_retired = status.phase == Phase.RETIRED.name.lower()
-        urls = list_client_urls(self._host)
-        is_for_us = is_successor(urls, status.other)
-        if status.phase == HANDING_OVER and is_for_us and self._host.machine.standby.token:
-            self._end_handing_over(urls)
-        if status.phase in ("primary", HANDING_OVER):
-            self._check_alarms(header, may_be_spent=may_be_spent)
-            return False
-        is_ours = is_retired and is_for_us and status.successor_id == self._host.cluster_id
-        if is_ours and may_be_spent:
-            self._report_stop(SPENT)
-            return False
-        if is_ours and here.is_following:
-            asked = self._host.machine.standby.hand_over
-            if not asked or status.hand_over not in (0, asked):
-                self._report_stop(TWIN)
-                return False
+            if status and status.phase == HANDING_OVER and is_for_us and own.token:
+                self._end_handing_over(urls)
+            if status is None or status.phase in ("primary", HANDING_OVER):
+                self._check_alarms(header, may_be_spent=may_be_spent)
+            else:
+                self._report_stop("")
+        elif not is_for_us or status.successor_id != self._host.cluster_id:
+            self._report_stop(_describe_retirement(status.other))
+        elif may_be_spent or not here.is_following:
+            self._report_stop(SPENT if may_be_spent else "")
+        elif not own.hand_over or status.hand_over not in (0, own.hand_over):
+            self._report_stop(TWIN)
+        else:
             self.replication.send(State.retired_for_us, header.revision)
-            proposals = Proposals(self._host)
             command = StandbyCommand(StandbyOp.PROMOTE, here.number, after=header.revision)
-            proposals.submit(encode_standby(command))
-            proposals.finish()
+            propose(self._host, command, None)
             return True
-        retirement = _describe_retirement(status.other)
-        self._report_stop(retirement if is_retired and not is_ours else "")
         return False
 
     def _report_stop(self, reason: str) -> None:
@@ -449,16 +427,6 @@ class MetadataPoller:
     def _read_here(self) -> _Local:
         machine = self._host.machine
         leases = {i: lease.granted_s for i, lease in machine.lessor.leases.items()}
-        phase = machine.standby.phase
-        return _Local(
-            self._host.term,
-            machine.standby.number,
-            phase in (Phase.COPYING, Phase.FOLLOWING),
-            phase == Phase.FOLLOWING,
-            machine.standby.source_id,
-            machine.standby.promoted_at,
-            machine.kv.revision,
-            machine.kv.compact_revision,
-            leases,
-            AuthState.load(machine.auth.rows()),
-        )
+        position = ReplicaPosition(copy(machine.standby), machine.kv.revision)
+        auth, compacted = AuthState.load(machine.auth.rows()), machine.kv.compact_revision
+        return _Local(self._host.term, position.state.number, position, compacted, leases, auth)

@@ -29,7 +29,6 @@ from raftkv.replica.state.standby import (
     StandbyOp,
     StandbyState,
     describe,
-    encode_standby,
     read_description,
 )
 from raftkv.replication.disk_space import DiskSpace
@@ -45,12 +44,12 @@ from raftkv.replication.proposals import (
     NOT_LEADING,
     LoopHost,
     NotAppliedError,
-    Proposals,
     ask_loop,
     confirm_leadership,
     is_successor,
     list_client_urls,
     list_names,
+    propose,
 )
 from raftkv.replication.raftkvd_stop import StoppedRaftkvd, UnconfirmedError, demand_prepared
 from raftkv.replication.state import Stage, State
@@ -107,6 +106,7 @@ PENDING: Final = (
     "the primary go on yourself"
 )
 """The command may be in a member's log, and nobody asks the primary again when it is committed."""
+_FAILURES: Final = UnconfirmedError, KvClientError, NotAppliedError, DamagedDatabaseError, OSError
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
@@ -119,7 +119,7 @@ def _has_passed(deadline_s: float) -> bool:
 
 
 class Promotion:
-    """One attempt."""
+    """One attempt. Each check raises ``NotAppliedError`` with the reason to refuse."""
 
     def __init__(
         self,
@@ -157,13 +157,7 @@ class Promotion:
             result = self._rehearse() if self._is_rehearsal else self._switch()
         except _ReplacedError:
             result = NOT_HERE.copy()
-        except (
-            UnconfirmedError,
-            KvClientError,
-            NotAppliedError,
-            DamagedDatabaseError,
-            OSError,
-        ) as problem:
+        except _FAILURES as problem:
             result = self._judge(problem)
         except Exception as problem:  # noqa: BLE001 - our bug: who asked hears of it
             _LOG.exception("a promotion failed")
@@ -258,11 +252,9 @@ class Promotion:
         except BaseException:
             primary.go_on()
             raise
-        proposals = Proposals(self._host, term=self._term)
         command = StandbyCommand(StandbyOp.PROMOTE, self._number, after=revision)
         try:
-            proposals.submit(encode_standby(command))
-            proposals.finish()
+            propose(self._host, command, self._term)
         except NotAppliedError as error:
             # Even if its alarm is still on: a later leader's call that ends it may be on its way.
             if isinstance(primary, StoppedEtcd):
@@ -274,17 +266,11 @@ class Promotion:
     def _note(self, *, token: int = 0, hand_over: int = 0) -> None:
         """Replicate how the next leader can tell this attempt from another standby's."""
         self._demand_copy()
-        proposals = Proposals(self._host, term=self._term)
         command = StandbyCommand(StandbyOp.ROWS, self._number, token=token, hand_over=hand_over)
-        proposals.submit(encode_standby(command))
-        proposals.finish()
+        propose(self._host, command, self._term)
 
     def _prepare(self) -> None:
-        """Have everything here that can be while the primary takes writes.
-
-        Raises:
-            NotAppliedError: the standby does not keep up, has no room, or has taken over.
-        """
+        """Do all that can be done while the primary takes writes."""
         self._await_verification()
         self._demand_disks()
         self._demand_room()
@@ -335,11 +321,7 @@ class Promotion:
         return False
 
     def _demand_primary(self) -> None:
-        """What seems an etcd may be a raftkvd behind etcd's proxy, which takes alarms in any part.
-
-        Raises:
-            NotAppliedError: it is a standby, or has stopped for another one.
-        """
+        """Check the role of an apparent etcd: it may be a raftkvd behind etcd's proxy."""
         source = self._source
         part = read_description(source.list_errors(source.read_header()))
         if part.phase == Phase.FOLLOWING:
@@ -348,20 +330,12 @@ class Promotion:
             raise NotAppliedError(f"the primary is {describe(part)}")
 
     def _demand_disks(self) -> None:
-        """Ask all voters, while the primary takes writes: a silent one would prolong the pause.
-
-        Raises:
-            NotAppliedError: names those that are full.
-        """
+        """Ask all voters for free space before the pause, which a silent one would prolong."""
         if full := self._ask_disks().full:
             raise NotAppliedError(DISKS_FULL.format(", ".join(full)))
 
     def _draw_level(self) -> None:
-        """Wait until this standby is close behind its primary.
-
-        Raises:
-            NotAppliedError: it stays far behind.
-        """
+        """Wait until this standby is close behind its primary."""
         deadline = time.monotonic() + CATCH_UP_S
         while True:
             revision = self._source.read_header().revision
@@ -377,11 +351,7 @@ class Promotion:
                 return
 
     def _await_verification(self) -> None:
-        """Stop no primary whose history is unknown.
-
-        Raises:
-            NotAppliedError: it has another history, it is not followed, or it is still unknown.
-        """
+        """Wait until the primary is known to have this standby's history."""
         deadline = time.monotonic() + COMPARISON_S
         while not (state := self._replication.state).error:
             if state.is_verified or self._has_taken_over():
@@ -399,11 +369,7 @@ class Promotion:
         raise NotAppliedError(state.error)
 
     def _demand_verified(self) -> None:
-        """The same without waiting, as writers wait: another cluster may have got the stop.
-
-        Raises:
-            NotAppliedError: the session was interrupted since.
-        """
+        """Refuse after a break in the pause: another cluster may have been stopped."""
         state = self._replication.state
         if state.error or not state.is_verified:
             raise NotAppliedError(state.error or COMPARING)
@@ -416,20 +382,12 @@ class Promotion:
         return self._host.machine.standby.phase == Phase.PRIMARY
 
     def _demand_standby(self) -> None:
-        """End an attempt that another one has overtaken: no more changes arrive.
-
-        Raises:
-            NotAppliedError: this cluster has taken over.
-        """
+        """End an attempt that another one has overtaken: no more changes arrive."""
         if self._has_taken_over():
             raise NotAppliedError(CHANGED)
 
     def _demand_room(self) -> None:
-        """Leave the primary its role while an alarm, or this member's disk, would stop writes here.
-
-        Raises:
-            NotAppliedError: names it.
-        """
+        """Refuse while an alarm, or this member's disk, would stop writes here."""
         alarms = self._host.machine.alarms
         if alarms.is_stopped:  # first: NOSPACE may be on as its guard
             raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
@@ -441,11 +399,7 @@ class Promotion:
             raise NotAppliedError(DAMAGED)
 
     def _demand_copy(self) -> None:
-        """Leave the primary its role if this cluster is not the standby any more that it was.
-
-        Raises:
-            NotAppliedError: it makes a new copy, or was promoted by force.
-        """
+        """Refuse if the standby has begun a new copy, or was promoted by force."""
         state = self._host.machine.standby
         if (state.phase, state.number) != (Phase.FOLLOWING, self._number):
             raise NotAppliedError(CHANGED)

@@ -39,11 +39,7 @@ class NotAppliedError(Exception):
 
 
 def ask_loop(host: LoopHost, question: Callable[[], T]) -> T:
-    """What a function returns that may only run on the loop.
-
-    Raises:
-        NotAppliedError: the loop does not answer: the member stops.
-    """
+    """Run a function on the loop. Raises ``NotAppliedError`` if the member is stopping."""
     answer: queue.SimpleQueue[T] = queue.SimpleQueue()
     try:
         host.loop.call_soon_threadsafe(lambda: answer.put(question()))
@@ -81,11 +77,12 @@ def confirm_leadership(host: LoopHost) -> None:
     def ask() -> None:
         term = host.term
 
-        def applied(_: object) -> None:  # perhaps by way of another leader
-            answer.put(host.leader_id == host.member_id and host.term == term)
+        def applied(result: object) -> None:  # perhaps by way of another leader
+            is_leader = host.leader_id == host.member_id and host.term == term
+            answer.put(is_leader and not isinstance(result, str))
 
         if host.leader_id == host.member_id:
-            host.propose(nothing, _Waiter(applied, lambda: answer.put(False)))
+            host.propose(nothing, _Waiter(note=applied))
         else:
             answer.put(False)
 
@@ -123,13 +120,9 @@ class Proposals:
         self._result: tuple[int, bytes] = (0, b"")
 
     def submit(self, command: bytes) -> None:
-        """Propose, once there is room.
-
-        Raises:
-            NotAppliedError: an earlier one was not applied.
-        """
+        """Propose once the window has room. Raises ``NotAppliedError`` if an earlier one failed."""
         self._wait()
-        waiter = _Waiter(self._settle)
+        waiter = _Waiter(note=self._settle)
         try:
             self._host.loop.call_soon_threadsafe(self._propose, command, waiter)
         except RuntimeError:
@@ -147,11 +140,7 @@ class Proposals:
             self._settle(NOT_LEADING)
 
     def finish(self) -> tuple[int, bytes]:
-        """Wait for all; the result of the last one.
-
-        Raises:
-            NotAppliedError: one was not applied.
-        """
+        """Wait for all, and return the last result. Raises ``NotAppliedError`` if one failed."""
         for _ in range(WINDOW):
             self._wait()
         for _ in range(WINDOW):
@@ -177,23 +166,15 @@ class Proposals:
         self._room.release()
 
 
+def propose(host: LoopHost, command: StandbyCommand, term: int | None) -> bytes:
+    """Replicate one command, and return the encoded state after it. See ``Proposals``."""
+    proposals = Proposals(host, term=term)
+    proposals.submit(encode_standby(command))
+    return proposals.finish()[1]
+
+
 class _Waiter(OwnWaiter):
-    """One command, for which no client waits."""
-
-    def __init__(
-        self, settle: Callable[[object], None], lost: Callable[[], None] | None = None
-    ) -> None:
-        super().__init__()
-        self._settle = settle
-        self._lost = lost
-
-    def applied(self, result: object) -> None:
-        """It was applied, or refused in the log."""
-        self._settle(result)
+    """Passes on the result of a command, or the reason why it may never be applied."""
 
     def rejected(self, rejection: Rejected) -> None:
-        """It may never be applied."""
-        if self._lost is not None:
-            self._lost()
-        else:
-            self._settle(rejection.reason.value)
+        self.applied(rejection.reason.value)

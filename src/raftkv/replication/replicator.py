@@ -26,7 +26,6 @@ from raftkv.replica.state.standby import (
     StandbyCommand,
     StandbyOp,
     StandbyState,
-    encode_standby,
 )
 from raftkv.replication.backlog import Backlog
 from raftkv.replication.backoff import Backoff
@@ -44,6 +43,7 @@ from raftkv.replication.proposals import (
     ask_loop,
     confirm_leadership,
     list_client_urls,
+    propose,
 )
 from raftkv.replication.session import ReplicaPosition, ReplicationSession
 from raftkv.replication.settings import FollowSettings
@@ -199,11 +199,7 @@ class Replicator:
         self._copy(reason, header)
 
     def _read_header(self) -> ResponseHeader:
-        """Of the endpoint that is read next. Only a raftkvd's own changes pass a namespace whole.
-
-        Raises:
-            NotAppliedError: its changes would not fit its snapshots.
-        """
+        """Read the header of the endpoint that serves the next session; refuse a namespace proxy."""
         self._source.client.close()  # a load balancer may keep that with a former primary
         client, header = self._source.client, self._source.read_header()
         if read_status(client) is None and has_namespace(client):
@@ -240,17 +236,11 @@ class Replicator:
     def _note_endpoints(self, state: StandbyState) -> None:
         """Replicate where the primary is reached, if that has changed: ``find_loss`` asks for it."""
         if self._endpoints != state.other:
-            proposals = Proposals(self._host, term=self._term)
             command = StandbyCommand(StandbyOp.ROWS, state.number, other=self._endpoints)
-            proposals.submit(encode_standby(command))
-            proposals.finish()
+            propose(self._host, command, self._term)
 
     def _demand_source(self, position: ReplicaPosition, header: ResponseHeader) -> None:
-        """Keep what is here unless the cluster that has just answered may take its place.
-
-        Raises:
-            NotAppliedError: says why not.
-        """
+        """Raise ``NotAppliedError`` unless this cluster's data may replace the standby's."""
         source = self._source
         loss = find_loss(position, header, self._endpoints)
         if loss:
@@ -266,9 +256,8 @@ class Replicator:
             raise NotAppliedError(circle)
         if is_no_successor(position, self._endpoints, status.promoted_at if status else 0):
             raise NotAppliedError(NO_SUCCESSOR.format(position.state.other))
-        if position.state.phase != Phase.FOLLOWING and source.has_retired_for(
-            status, self._host.cluster_id
-        ):
+        own_id = self._host.cluster_id
+        if position.state.phase != Phase.FOLLOWING and source.has_retired(status, own_id):
             has_data = position.state.phase == Phase.RETIRED
             raise NotAppliedError(BOTH_RETIRED if has_data else DATA_LOST)
         # A restored cluster has another ID than the one that its etcd stopped for.
@@ -327,12 +316,9 @@ class Replicator:
             self._demand_room()
 
     def _demand_room(self) -> None:
-        """Take nothing onto full disks: members whose logs are full cannot elect a leader.
+        """Raise ``NotAppliedError`` if full disks leave no majority: they could elect no leader.
 
         This member's own disk says little, as a full leader hands over to the last one with room.
-
-        Raises:
-            NotAppliedError: disks are full, and no majority has room; or it was stopped meanwhile.
         """
         for pause_s in (0, ROOM_RETURNS_S):  # to give up costs what was read ahead
             self._stopped.wait(pause_s)
@@ -357,10 +343,8 @@ class Replicator:
 
     def _begin(self, source_id: int) -> StandbyState:
         """Forget all keys, so that a copy can begin."""
-        proposals = Proposals(self._host, term=self._term)
         command = StandbyCommand(StandbyOp.BEGIN, other=self._endpoints, source_id=source_id)
-        proposals.submit(encode_standby(command))
-        return decode(StandbyState, proposals.finish()[1])
+        return decode(StandbyState, propose(self._host, command, self._term))
 
     def _copy(self, reason: str, header: ResponseHeader) -> None:
         """Make a copy, and go on with what has changed since it was begun."""
@@ -381,11 +365,7 @@ class Replicator:
             self._apply(ReplicationSession(position, copied, endpoints=self._endpoints), backlog)
 
     def _demand_going_on(self, backlog: Backlog) -> None:
-        """After a long step of a copy.
-
-        Raises:
-            NotAppliedError: it is not wanted any more; or see ``Backlog.demand``.
-        """
+        """End a full copy whose change feed has failed, or whose term is over."""
         backlog.demand()
         if self._stopped.is_set():  # it may have taken writes meanwhile, and retired again
             raise NotAppliedError(STOPPED)

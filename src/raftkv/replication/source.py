@@ -77,11 +77,7 @@ def _read_through_quorum(call: _Call) -> m.ResponseHeader:
 
 
 def _read_password(file: str) -> str:
-    """At each login: it may have been replaced.
-
-    Raises:
-        KvClientError: it cannot be read. Any call may log in, also one that follows an error.
-    """
+    """Read it at each login. Any call may log in, so a failure is a ``KvClientError``."""
     try:
         return Path(file).read_text().rstrip("\n") if file else ""
     except (OSError, UnicodeError) as error:
@@ -113,31 +109,21 @@ class Source:
         return pinned
 
     def _dial(self) -> Connection:
-        """A connection to the cluster that was seen. Each new one may lead to another cluster, to one
-        that has lost its data since, or to a member that is cut off.
-
-        Raises:
-            Unavailable: it does.
-        """
+        """Connect to the cluster that was seen. Each new connection may lead to another one."""
+        metadata, seen = (*self.client.metadata(), *NEEDS_LEADER), self._seen
         connection = self.client.dial()
-        try:
-            if self._seen is not None:
-                self._demand_as_seen(connection, self._seen)
-        except BaseException:
-            connection.close()
-            raise
-        return connection
-
-    def _demand_as_seen(self, connection: Connection, seen: m.ResponseHeader) -> None:
-        """A member's own revision would not do: users and leases change without one."""
-        metadata = (*self.client.metadata(), *NEEDS_LEADER)
 
         def call(path: bytes, request: Message, response: type[_Answer]) -> _Answer:
             return decode(response, connection.unary(path, encode(request), TIMEOUT_S, metadata))
 
-        header = _read_through_quorum(call)
-        if compare_header(seen.cluster_id, seen.revision, header).is_forked:
-            raise Unavailable(REPLACED, connection.endpoint)
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(connection.close)
+            # A member's own revision would not do: users and leases change without one.
+            header = _read_through_quorum(call) if seen else m.ResponseHeader()
+            if seen and compare_header(seen.cluster_id, seen.revision, header).is_forked:
+                raise Unavailable(REPLACED, connection.endpoint)
+            on_failure.pop_all()
+        return connection
 
     def recover(self, error: Exception) -> None:
         """Make ready for another attempt after an error.
@@ -163,9 +149,6 @@ class Source:
 
         Any call may go to another member. One that was away lacks leases, or tells of a retirement that
         is over, as after a promotion and the way back.
-
-        Raises:
-            Unavailable: others answered each time.
         """
         current = {read.member_id}
         for count in range(ASKS_MAX):  # ever more reads, so as not to keep step with a round robin
@@ -190,18 +173,14 @@ class Source:
         ask = partial(self.client.call, _LEASES, m.LeaseLeasesRequest(), m.LeaseLeasesResponse)
         return [lease.ID for lease in self._ask_current(read, ask).leases]
 
-    def has_retired(self, status: StandbyStatusResponse | None) -> bool:
-        """Whether the primary stopped writing in favour of any cluster, or of none."""
+    def has_retired(self, status: StandbyStatusResponse | None, successor_id: int = 0) -> bool:
+        """Whether the primary stopped writing in favour of this cluster; without an ID, of any."""
         if status is not None and status.phase != "primary":
-            return status.phase == "retired"
-        return any(is_stop_mark(stop.member_id) for stop in etcd_stop.list_stops(self.client))
-
-    def has_retired_for(self, status: StandbyStatusResponse | None, cluster_id: int) -> bool:
-        """Whether the primary stopped writing in favour of a cluster."""
-        if status is not None and status.phase != "primary":
-            return status.successor_id == cluster_id != 0
-        stops = etcd_stop.list_stops(self.client)
-        return any(etcd_stop.is_mark_of_id(stop.member_id, cluster_id) for stop in stops)
+            return status.phase == "retired" and successor_id in (0, status.successor_id)
+        marks = [stop.member_id for stop in etcd_stop.list_stops(self.client)]
+        if successor_id:
+            return any(etcd_stop.is_mark_of_id(mark, successor_id) for mark in marks)
+        return any(map(is_stop_mark, marks))
 
     def read_header(self) -> m.ResponseHeader:
         """Of a linearizable read: which cluster this is, and its revision."""
@@ -259,17 +238,11 @@ class Source:
 
     def has_compacted(self, revision: int) -> bool:
         """Whether a revision cannot be read any more."""
-        try:
-            self.client.range(m.RangeRequest(b"\0", revision=revision, count_only=True))
-        except RequestError as error:
-            if not is_compacted(error):
-                raise
-            return True
-        return False
+        return self.count_keys(revision, end=b"") is None
 
-    def count_keys(self, revision: int) -> int | None:
+    def count_keys(self, revision: int, end: bytes = ALL_KEYS) -> int | None:
         """How many there are at a revision; None if that is compacted."""
-        request = m.RangeRequest(ALL_KEYS, ALL_KEYS, revision=revision, count_only=True)
+        request = m.RangeRequest(ALL_KEYS, end, revision=revision, count_only=True)
         try:
             return self.client.range(request).count
         except RequestError as error:

@@ -134,9 +134,8 @@ class Standby:
         if self._is_asked and self.state.phase == Phase.RETIRED:
             refusal = NO_COPY_YET.copy()  # after a promotion by force both would take writes
         if refusal is None and self._obstacle:
-            refusal = RequestError(
-                Code.FAILED_PRECONDITION, f"raftkv: not promoted: {self._obstacle}"
-            )
+            text = f"raftkv: not promoted: {self._obstacle}"
+            refusal = RequestError(Code.FAILED_PRECONDITION, text)
         # The next tick replaces a former term's tasks, and the new poller would resume the primary.
         if refusal is not None or self._term != self._host.term:
             done(refusal or NOT_HERE.copy())

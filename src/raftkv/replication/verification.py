@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 from etcdwire import messages as m
 from etcdwire.changes.rows import REVISION_SHIFT, key_of, origin_of
-from etcdwire.errors import ApiError
+from etcdwire.errors import COMPACTED, ApiError
 from etcdwire.protobuf import Message, decode
 from kvclient import KvClientError, RequestError
 from kvclient.archive.histories import Evidence, Verdict, compare_histories
@@ -25,6 +25,7 @@ from raftkv.replication.proposals import LoopHost, NotAppliedError, ask_loop
 from raftkv.replication.source import Source
 from raftkv.replication.state import State
 from raftkv.replication.tasks import Replication
+from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.hashes import KeyValueHash
 
 PAUSE_S: Final = 0.2
@@ -43,33 +44,41 @@ _ALL: Final = b"\0"
 _HASH: Final = b"/etcdserverpb.Maintenance/HashKV"
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 _Answer = TypeVar("_Answer", bound=Message)
+T = TypeVar("T")
 _Misfit = tuple[bytes, int, bytes | None]
 """A key, the revision of its change, and the row that it had before, if it existed."""
 _LOG: Final = logging.getLogger("raftkv.following")
 
 
-def count_keys_here(host: LoopHost, revision: int) -> int:
-    """How many the standby has at a revision, one slice in each turn of the loop.
+def _read_store(
+    host: LoopHost, read: Callable[[KeyValueStore], T], is_over: Callable[[], bool]
+) -> T:
+    """Read in one turn of the loop. Raises ``NotAppliedError`` if the rows are gone, or it is over."""
 
-    Raises:
-        NotAppliedError: it has that revision no more.
-    """
-
-    def count_slice(first: bytes) -> tuple[int, bytes | None] | None:
-        kv = host.machine.kv
+    def attempt() -> list[T]:
         try:
-            kv.check_revision(revision)
+            return [read(host.machine.kv)]
         except ApiError:
-            return None
+            return []
+
+    found = ask_loop(host, attempt)
+    if not found or is_over():
+        raise NotAppliedError("the rows here have changed, or it was stopped")
+    return found[0]
+
+
+def count_keys_here(host: LoopHost, revision: int) -> int:
+    """Count the standby's keys at a revision, one slice in each turn of the loop."""
+
+    def count_slice(first: bytes, kv: KeyValueStore) -> tuple[int, bytes | None]:
+        kv.check_revision(revision)
         return kv.count_from(first, _ALL, revision, COUNT_KEYS)
 
     total = 0
     key: bytes | None = _ALL
     while key is not None:
-        found = ask_loop(host, partial(count_slice, key))
-        if found is None:
-            raise NotAppliedError("the rows here have changed")
-        total, key = total + found[0], found[1]
+        count, key = _read_store(host, partial(count_slice, key), lambda: False)
+        total += count
     return total
 
 
@@ -90,16 +99,13 @@ def find_misfits(
 
     Then a deletion is missing, or the change is of another history, which the present keys do not show. And
     the index of a member of an earlier release counts on from the former version.
-
-    Raises:
-        NotAppliedError: it has those revisions no more, or ``is_over`` said so.
     """
     end = revision + 1 << REVISION_SHIFT
 
-    def search_slice(first: int) -> tuple[_Misfit | None, int] | None:
-        kv, size_bytes = host.machine.kv, 0
+    def search_slice(first: int, kv: KeyValueStore) -> tuple[_Misfit | None, int]:
         if kv.refusal is not None or kv.compact_revision > after:
-            return None
+            raise COMPACTED.copy()
+        size_bytes = 0
         for count, (row_id, row) in enumerate(kv.rows_from(first)):
             if row_id >= end or count >= SEARCH_ROWS or size_bytes >= SEARCH_BYTES:
                 return None, row_id
@@ -112,10 +118,7 @@ def find_misfits(
 
     next_id = after + 1 << REVISION_SHIFT
     while next_id < end:
-        found = ask_loop(host, partial(search_slice, next_id))
-        if found is None or is_over():
-            raise NotAppliedError("the rows here have changed, or it was stopped")
-        misfit, next_id = found
+        misfit, next_id = _read_store(host, partial(search_slice, next_id), is_over)
         if misfit is not None:
             yield misfit
 
@@ -238,12 +241,9 @@ class Comparison:
     def _read_page(self, first: bytes, revision: int) -> tuple[list[m.KeyValue], bytes]:
         """Return the standby's keys from ``first`` on, and the end of their range."""
 
-        def read() -> tuple[list[bytes], bytes] | None:
-            kv, rows, size_bytes = self._host.machine.kv, list[bytes](), 0
-            try:
-                kv.check_revision(revision)
-            except ApiError:
-                return None
+        def read(kv: KeyValueStore) -> tuple[list[bytes], bytes]:
+            kv.check_revision(revision)
+            rows, size_bytes = list[bytes](), 0
             found = kv.visible_from(first, _ALL, revision, PAGE_KEYS + 1)
             for count, (key, row_id) in enumerate(found):
                 if count == PAGE_KEYS or size_bytes >= SEARCH_BYTES:
@@ -253,23 +253,18 @@ class Comparison:
                     size_bytes += len(rows[-1])
             return rows, _ALL
 
-        page = ask_loop(self._host, read)
-        if page is None or self._is_over():
-            raise NotAppliedError("the rows here have changed, or it was stopped")
-        return [decode(m.KeyValue, row) for row in page[0]], page[1]
+        rows, end = _read_store(self._host, read, self._is_over)
+        return [decode(m.KeyValue, row) for row in rows], end
 
     def _hash_here(self) -> KeyValueHash:
-        """``HashKV`` of the present revision, one slice in each turn of the loop."""
-        host = self._host
-        work = ask_loop(host, lambda: KeyValueHash(host.machine.kv, host.machine.kv.revision))
+        """Compute ``HashKV`` of the current revision, one slice in each turn of the loop."""
+        work = _read_store(self._host, lambda kv: KeyValueHash(kv, kv.revision), self._is_over)
 
-        def step() -> bool | None:
-            try:
-                return work.step() if work.is_of(host.machine.kv) else None
-            except ApiError:
-                return None
+        def step(kv: KeyValueStore) -> bool:
+            if not work.is_of(kv):
+                raise COMPACTED.copy()
+            return work.step()
 
-        while not (is_done := ask_loop(host, step)):
-            if is_done is None or self._is_over():
-                raise NotAppliedError("the rows here have changed, or it was stopped")
+        while not _read_store(self._host, step, self._is_over):
+            pass
         return work

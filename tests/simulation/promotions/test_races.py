@@ -12,7 +12,7 @@ from raftkv.replica.state.standby import Phase
 from raftkv.replication import poller, promotion
 from raftkv.replication.poller import MetadataPoller
 from raftkv.replication.promotion import Promotion
-from raftkv.replication.proposals import NotAppliedError, Proposals
+from raftkv.replication.proposals import NotAppliedError, propose
 from raftkv.replication.raftkvd_stop import UnconfirmedError
 from raftkv.replication.standby import Standby
 from raftkv.replication.state import Stage
@@ -64,7 +64,7 @@ def switch_with_the_threads_of_a_former_term(patch):
 
 
 def promote_in_any_term(patch):
-    patch.setattr(promotion, "Proposals", lambda host, **_: Proposals(host))
+    patch.setattr(promotion, "propose", lambda host, command, _: propose(host, command, None))
 
 
 def take_force_for_success(after, patch):

@@ -7,7 +7,7 @@ follow in time, the primary goes on.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -215,46 +215,49 @@ def users(host: Host, call: Call, data: bytes) -> None:
     call.ok(encode(UsersResponse(_header(host), rows)))
 
 
+def _switch_over(
+    host: Host, call: Call, answer: Callable[[float], None], *, dry_run: bool
+) -> None:
+    """Run a planned promotion, and pass the length of its pause to ``answer``."""
+
+    def done(result: ApiError | float) -> None:
+        if isinstance(result, ApiError):
+            call.fail(result)
+        else:
+            answer(result)
+
+    confirm_rights(host, call, partial(host.switch_over, done, is_rehearsal=dry_run))
+
+
 def promote(host: Host, call: Call, data: bytes) -> None:
     """Let this standby take writes, after its primary has stopped, or at once."""
     request = decode_request(PromoteRequest, data)
-    if request.force and request.dry_run:
-        raise FORCED_DRY_RUN.copy()
 
-    def answer(_: bytes, pause_s: float = 0) -> None:
+    def answer(pause_s: float) -> None:
         revision = 0 if request.dry_run else host.machine.standby.promoted_at
         pause_us = int(pause_s * 1e6)
         call.ok(encode(PromoteResponse(_header(host), revision, pause_us, request.dry_run)))
 
-    def switched(result: ApiError | float) -> None:
-        if isinstance(result, ApiError):
-            call.fail(result)
-        else:
-            answer(b"", result)
-
-    if request.force:
-        command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
-        _propose(host, AlteredCall(call, answer), command)
+    if not request.force:
+        _switch_over(host, call, answer, dry_run=request.dry_run)
+    elif request.dry_run:
+        raise FORCED_DRY_RUN.copy()
     else:
-        switch = partial(host.switch_over, switched, is_rehearsal=request.dry_run)
-        confirm_rights(host, call, switch)
+        command = StandbyCommand(StandbyOp.PROMOTE, is_forced=True)
+        _propose(host, AlteredCall(call, lambda _: answer(0)), command)
 
 
 def rehearse(host: Host, call: Call, data: bytes) -> None:
     """Do all of a promotion that changes nothing, and tell how it would go."""
     decode_request(RehearseRequest, data)
 
-    def rehearsed(result: ApiError | float) -> None:
-        if isinstance(result, ApiError):
-            call.fail(result)
-            return
-        machine, progress = host.machine, host.following_progress()
-        behind = progress.source_revision - machine.kv.revision if progress is not None else 0
-        answer = RehearseResponse(_header(host), int(result * 1e6), max(behind, 0))
-        answer.users, answer.is_auth_enabled = len(machine.auth.users), machine.auth.enabled
-        call.ok(encode(answer))
+    def answer(pause_s: float) -> None:
+        auth, progress = host.machine.auth, host.following_progress()
+        behind = max(progress.source_revision - host.machine.kv.revision, 0) if progress else 0
+        found = int(pause_s * 1e6), behind, len(auth.users), auth.enabled
+        call.ok(encode(RehearseResponse(_header(host), *found)))
 
-    confirm_rights(host, call, partial(host.switch_over, rehearsed, is_rehearsal=True))
+    _switch_over(host, call, answer, dry_run=True)
 
 
 def _has_ending_lease(host: Host) -> bool:

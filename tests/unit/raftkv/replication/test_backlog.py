@@ -59,11 +59,11 @@ def open_backlog(source: ScriptedSource, folder: Path) -> Backlog:
     return Backlog(cast(Any, source), 5, folder)
 
 
-@pytest.mark.parametrize("near_bytes", [0, 15, 1000])
+@pytest.mark.parametrize("memory_bytes", [1, 50, 1000])
 def test_all_that_came_before_an_error_is_there(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, near_bytes: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory_bytes: int
 ) -> None:
-    monkeypatch.setattr(backlog, "NEAR_BYTES", near_bytes)
+    monkeypatch.setattr(backlog, "MEMORY_BYTES", memory_bytes)
     source = ScriptedSource()
     with open_backlog(source, tmp_path) as waiting:
         changes = waiting.changes()
@@ -78,12 +78,12 @@ def test_all_that_came_before_an_error_is_there(
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize("near_bytes", [0, 1000])
+@pytest.mark.parametrize("memory_bytes", [1, 1000])
 def test_what_waits_is_taken_together(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, near_bytes: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory_bytes: int
 ) -> None:
     """With a round of Raft for each revision, a standby of a busy etcd would never catch up."""
-    monkeypatch.setattr(backlog, "NEAR_BYTES", near_bytes)
+    monkeypatch.setattr(backlog, "MEMORY_BYTES", memory_bytes)
     source = ScriptedSource()
     with open_backlog(source, tmp_path) as waiting:
         for revision in range(5, 9):
@@ -96,7 +96,7 @@ def test_what_waits_is_taken_together(
 
 
 def test_the_file_is_taken_in_pieces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backlog, "NEAR_BYTES", 0)
+    monkeypatch.setattr(backlog, "MEMORY_BYTES", 1)
     source = ScriptedSource()
     with open_backlog(source, tmp_path) as waiting:
         for revision in range(5, 10):
@@ -109,7 +109,7 @@ def test_the_file_is_taken_in_pieces(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_the_file_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlog, "SIZE_MAX", 1000)
-    monkeypatch.setattr(backlog, "NEAR_BYTES", 0)
+    monkeypatch.setattr(backlog, "MEMORY_BYTES", 1)
     source = ScriptedSource()
     with open_backlog(source, tmp_path) as waiting:
         pieces = [piece(revision, 400) for revision in range(5, 15)]
