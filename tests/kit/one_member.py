@@ -138,7 +138,7 @@ class OneMember:
         self.range_cache = RangeCache()
         self.is_learner = False
         self.was_out_of_touch = False
-        self.is_full = self.is_disk_full = self.is_swamped = False
+        self.is_full = self.is_disk_full = False
         self.log_syncs_count = 0
         self.now_ms = 1_000_000
         self.applied_index = Index(10)
@@ -212,14 +212,15 @@ class OneMember:
     def standby(self) -> StandbyState:
         return self.machine.standby
 
-    def lacks_room(self) -> bool:
+    def probe_full_disk(self) -> bool:
         return self.is_disk_full
 
     @property
     def mode(self) -> Mode:
+        mode = Mode.DISK_FULL if self.is_disk_full else Mode.NORMAL
         if self.machine.kv.refusal is not None and self.machine.standby.phase == Phase.PRIMARY:
-            return Mode.AWAITING_COPY
-        return Mode.OVER_QUOTA if self.is_full else Mode.NORMAL
+            return mode | Mode.AWAITING_COPY
+        return mode | Mode.OVER_QUOTA if self.is_full else mode
 
     def explain_mode(self) -> ApiError:
         return find_write_refusal(self.standby) or NO_SPACE

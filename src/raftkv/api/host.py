@@ -184,16 +184,12 @@ class Host(Protocol):
     def was_out_of_touch(self) -> bool:
         """Whether this member hung or had no leader lately: what clients did may be old news."""
 
-    @property
-    def is_disk_full(self) -> bool:
-        """Whether clients' writes are refused for want of space."""
-
-    def lacks_room(self) -> bool:
-        """Whether they are, or would be after the next few; asks the disks."""
+    def probe_full_disk(self) -> bool:
+        """Ask the disks whether one is full, or will be after the next few writes."""
 
     @property
     def mode(self) -> Mode:
-        """The modes in which this member refuses clients' writes (``admission``)."""
+        """The modes that limit clients' writes at this member (``admission``)."""
 
     def explain_mode(self) -> ApiError:
         """The error for a write that the mode refuses."""

@@ -38,13 +38,13 @@ def ask_disks(
         finally:
             answers.put((member.name, is_full))
 
-    members, lacks_room = ask_loop(
-        host, lambda: (list(host.membership.members.values()), host.lacks_room())
+    members, is_own_full = ask_loop(
+        host, lambda: (list(host.membership.members.values()), host.probe_full_disk())
     )
     voters = [member for member in members if not member.is_learner]
     for voter in voters:
         if voter.member_id == host.member_id:
-            answers.put((voter.name, lacks_room))
+            answers.put((voter.name, is_own_full))
         else:  # no pool: a process that ends waits for the threads of one
             spawn("disk", partial(ask_peer, voter))
     full, needed = [], len(voters) // 2 + 1

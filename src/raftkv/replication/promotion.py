@@ -391,7 +391,7 @@ class Promotion:
         alarms = self._host.machine.alarms
         if alarms.is_stopped:  # first: NOSPACE may be on as its guard
             raise NotAppliedError(f"this standby would take no writes, as {STOP_LEFT}")
-        if ask_loop(self._host, self._host.lacks_room):
+        if ask_loop(self._host, self._host.probe_full_disk):
             raise NotAppliedError(DISKS_FULL.format(self._host.name))
         if alarms.is_full or self._host.mode is not Mode.NORMAL:
             raise NotAppliedError(FULL)

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable
 from typing import Final, Protocol, TypeVar
 
+from raftkv.api.admission import Mode
 from raftkv.api.host import Host
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected
@@ -28,10 +29,6 @@ class LoopHost(Host, Protocol):
     """A member, and the loop that it runs on."""
 
     loop: asyncio.AbstractEventLoop
-
-    @property
-    def is_swamped(self) -> bool:
-        """Whether so much waits in memory for space that nothing should be added."""
 
 
 class NotAppliedError(Exception):
@@ -132,7 +129,7 @@ class Proposals:
 
     def _propose(self, command: bytes, waiter: _Waiter) -> None:
         host = self._host
-        if self._error or host.is_swamped:
+        if self._error or Mode.STALLED in host.mode:
             self._settle(self._error or DISK_FULL)
         elif host.leader_id == host.member_id and self._term in (None, host.term):
             host.propose(command, waiter)
@@ -155,7 +152,7 @@ class Proposals:
 
     def _explain(self, reason: str) -> NotAppliedError:
         """A command that waits for space in the log is given up as if its leader were gone."""
-        return NotAppliedError(DISK_FULL if self._host.is_disk_full else reason)
+        return NotAppliedError(DISK_FULL if Mode.DISK_FULL in self._host.mode else reason)
 
     def _settle(self, result: object) -> None:
         if isinstance(result, tuple):

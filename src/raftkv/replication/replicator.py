@@ -19,6 +19,7 @@ from kvclient import KvClientError
 from kvclient.archive.phases import read_status
 from kvclient.archive.proxies import has_namespace
 from kvclient.archive.sparing import spare_leader
+from raftkv.api.admission import Mode
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.disk_answers import RESERVE_BYTES, says_full
 from raftkv.replica.state.standby import (
@@ -136,7 +137,7 @@ class Replicator:
             before, began_s = self._host.machine.kv.revision, time.monotonic()
             try:
                 self._follow()
-                if self._is_broken and self._host.is_disk_full:
+                if self._is_broken and Mode.DISK_FULL in self._host.mode:
                     self._note(DISK_FULL)
             except NewCopyNeeded as error:
                 self._note(str(error))
@@ -304,14 +305,14 @@ class Replicator:
                 if replication.state.error == obstacle != "":
                     replication.send(State.failed, self._find_obstacle(session.revision))
                 replication.send(State.changes_applied)
-                self._has_named_disk &= self._host.is_disk_full
+                self._has_named_disk &= Mode.DISK_FULL in self._host.mode
         finally:
             replication.send(State.session_closed)  # now: recovering from the error may take long
 
     def _claim_room(self, size_bytes: int) -> None:
         """Count a command, and ask for room again when that is due; see ``_demand_room``."""
         self._unasked_bytes += size_bytes
-        is_due = self._host.is_disk_full and time.monotonic() >= self._room_until_s
+        is_due = Mode.DISK_FULL in self._host.mode and time.monotonic() >= self._room_until_s
         if is_due or self._unasked_bytes > ROOM_HOLDS_BYTES:
             self._demand_room()
 
@@ -376,7 +377,7 @@ class Replicator:
         This member's own disk is not waited for, as the snapshot lies there until the copy ends.
         """
         before = self._replication.state.error
-        while not self._host.is_disk_full:
+        while Mode.DISK_FULL not in self._host.mode:
             try:
                 self._claim_room(len(command))
                 break

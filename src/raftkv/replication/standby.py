@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdwire.errors import NO_LEADER, ApiError, Code, RequestError
+from raftkv.api.admission import Mode
 from raftkv.api.host import FollowingProgress
 from raftkv.api.v3.lock import Observation
 from raftkv.api.v3.standby import NOT_HERE
@@ -124,7 +125,7 @@ class Standby:
             return None
         has_switched = machine.standby.phase == Phase.FOLLOWING and bool(machine.standby.token)
         problem = state.describe_problem(now_s, has_switched=has_switched)
-        problem = problem or (DISK_FULL if self._host.is_disk_full else "")
+        problem = problem or (DISK_FULL if Mode.DISK_FULL in self._host.mode else "")
         lag_s = state.measure_lag_s(now_s, machine.kv.revision)
         return FollowingProgress(state.lag.revision, lag_s, problem, state.stage is not Stage.IDLE)
 

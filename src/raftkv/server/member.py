@@ -106,7 +106,7 @@ class LocalMember:
         if config.follow.endpoints:
             self.expect_standby()
         self.store = store = MemberStore(self, opened, replica, driver.note_persisted)
-        self.size_bytes, self.lacks_room = store.files.size_bytes, store.space.lacks_room
+        self.size_bytes, self.probe_full_disk = store.files.size_bytes, store.space.probe_full_disk
         self.export_snapshot, self.hash_backend = store.exports.start, store.hashes.ask
         self.when_forgotten = store.flushing.when_forgotten
         self.defragment = store.flushing.defragment
@@ -250,21 +250,15 @@ class LocalMember:
         self.replica.needed_level = STANDBYS
 
     @property
-    def is_disk_full(self) -> bool:
-        """Whether writes are refused for want of space."""
-        return self.store.space.is_full
-
-    @property
-    def is_swamped(self) -> bool:
-        """See ``replication.proposals.LoopHost``."""
-        return Mode.STALLED in self.store.stall
-
-    @property
     def mode(self) -> Mode:
         """See ``api.host.Host``. The backend's size is that of its last commit."""
-        mode = Mode.DISK_FULL if self.store.space.is_full else NORMAL
-        if self.store.files.used_bytes > self.limits.quota_bytes:
+        store = self.store
+        mode = Mode.DISK_FULL if store.space.is_full else NORMAL
+        files = store.files
+        if files.used_bytes > self.limits.quota_bytes:
             mode |= Mode.OVER_QUOTA
+        if files.thread.is_out_of_space:
+            mode |= store.stall & Mode.STALLED
         return mode | Mode.AWAITING_COPY if self.following.is_beginning else mode
 
     def explain_mode(self) -> ApiError:

@@ -290,9 +290,9 @@ def test_a_follower_with_a_full_store_falls_behind(
 def test_a_full_disk_is_known_before_a_write_fails(tmp_path: Path) -> None:
     with small_disk(tmp_path / "log", size_mib=64) as disk:
         space = Space([tmp_path, disk])
-        assert not space.lacks_room()
+        assert not space.probe_full_disk()
         fill(disk)
-        assert space.lacks_room()
+        assert space.probe_full_disk()
 
 
 @pytest.mark.parametrize("is_log_apart", [False, True])

@@ -118,7 +118,6 @@ class Member:
     """What a recorder sees: its host, and that machine's clocks and counters."""
 
     CLOCK_BOOTTIME = 0
-    mode = Mode.NORMAL
 
     def __init__(self, history: History, member_id: int) -> None:
         self.history, self.member_id = history, member_id
@@ -132,7 +131,7 @@ class Member:
         self.slept_s = self.cpu_s = self.core_wait_s = self.turned_s = self.late_s = 0.0
         self.hung_s = self.writing_s = self.throttled_s = 0.0
         self.replica = SimpleNamespace(last_index=0)
-        self.is_disk_full = self.turns = False
+        self.mode, self.turns = Mode.NORMAL, False
         self.membership = history
         self.machine = SimpleNamespace(
             alarms=Alarms(),
@@ -195,7 +194,7 @@ class Member:
         if self.recorder is None:
             self.metrics, self.leader_id, self.writing_s = Metrics(), 0, 0.0
             self.recorder = SteppedRecorder(self, history.folder / f"m{self.member_id}")
-        self.is_disk_full = "full disk" in faults
+        self.mode = Mode.DISK_FULL if "full disk" in faults else Mode.NORMAL
         self.cpu_s += STEP_S * (0.9 if {"handshakes", "catching up"} & faults.keys() else 0.02)
         if "hung worker" in faults:
             self.hung_s += STEP_S
@@ -211,7 +210,7 @@ class Member:
             self.turned_s = history.now_s
             self._write_log()
             self._learn_leader()
-        self.recorder.step(turns=self.turns, can_write=not self.is_disk_full)
+        self.recorder.step(turns=self.turns, can_write=self.mode is Mode.NORMAL)
 
     def _write_log(self) -> None:
         """As the log's thread does: a write that hangs is timed only when it has ended."""

@@ -65,7 +65,7 @@ def encode_peer_members(host: Host) -> bytes:
             row["clientURLs"] = list(member.client_urls)
         if member.member_id in progress:
             row["matchIndex"] = progress[member.member_id].match
-        if member.member_id == host.member_id and host.lacks_room():
+        if member.member_id == host.member_id and host.probe_full_disk():
             row["isDiskFull"] = True
         rows.append(row)
     return json.dumps(rows, separators=(",", ":")).encode() + b"\n"

@@ -44,6 +44,7 @@ from etcdwire.own_services.standby import (
 from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
 from raftkv.api.access import GuardedCall
+from raftkv.api.admission import Mode
 from raftkv.api.calls import AlteredCall, Call, confirm_rights, is_unidentified, propose
 from raftkv.api.host import Host
 from raftkv.replica.members.levels import STANDBYS
@@ -107,7 +108,7 @@ def _find_write_obstacle(host: Host) -> str:
     if alarms.is_full:
         return QUOTA_FULL
     is_primary = host.standby.phase == Phase.PRIMARY  # a standby's progress tells of disks
-    return DISK_FULL.format(host.name) if is_primary and host.is_disk_full else ""
+    return DISK_FULL.format(host.name) if is_primary and Mode.DISK_FULL in host.mode else ""
 
 
 def status(host: Host, call: Call, data: bytes) -> None:

@@ -83,7 +83,7 @@ class Space:
         _LOG.info("%s: the disk has room again: writes are served", self._files[0].parent)
         return True
 
-    def lacks_room(self) -> bool:
+    def probe_full_disk(self) -> bool:
         """Whether a disk is full, also if no write has shown that yet."""
         with contextlib.suppress(OSError):  # the next write hears of it
             folders = (file.parent for file in self._files)

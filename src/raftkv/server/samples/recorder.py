@@ -161,11 +161,12 @@ class Recorder:
         self._note_second(wall_s)
         self._note_conditions()
         host, metrics = self._host, self._host.metrics
+        is_disk_full = Mode.DISK_FULL in host.mode
         sync_s = self._open_sync.look(
-            now_s, host.replica.last_index, metrics.log_sync.count, is_disk_full=host.is_disk_full
+            now_s, host.replica.last_index, metrics.log_sync.count, is_disk_full=is_disk_full
         )
         rows, commits = metrics.puts + metrics.deletes, metrics.backend_commit.count
-        commit_s = self._open_commit.look(now_s, rows, commits, is_disk_full=host.is_disk_full)
+        commit_s = self._open_commit.look(now_s, rows, commits, is_disk_full=is_disk_full)
         if now_s - self._taken_s >= self._interval_s:
             sample = self._take(now_s, wall_s)
             note_disks(sample, sync_s, commit_s, self._standstills.take_longest_s())
@@ -184,7 +185,7 @@ class Recorder:
         kinds = {kind for member_id, kind in alarms.active if not is_stop_mark(member_id)}
         self._refusals.look(
             {
-                "disk": host.is_disk_full,
+                "disk": Mode.DISK_FULL in host.mode,
                 "quota": AlarmType.NOSPACE in kinds or is_above,
                 "corrupt": AlarmType.CORRUPT in kinds,
                 "stopped": alarms.is_stopped,

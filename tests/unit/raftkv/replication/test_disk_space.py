@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from etcdwire.messages import ResponseHeader
+from raftkv.api.admission import Mode
 from raftkv.api.v2.members import encode_peer_members
 from raftkv.replication import replicator
 from raftkv.replication.disk_space import DiskSpace, ask_disks
@@ -36,8 +37,13 @@ OTHERS_FULL = DiskSpace(("m2", "m3"), has_quorum=False)
 class Leader(test_proposals.Leader):
     name = "m1"
     peers = SimpleNamespace(peer_context=None)
+    is_disk_full = False
 
-    def lacks_room(self) -> bool:
+    @property
+    def mode(self) -> Mode:
+        return Mode.DISK_FULL if self.is_disk_full else Mode.NORMAL
+
+    def probe_full_disk(self) -> bool:
         return self.is_disk_full
 
 
@@ -114,7 +120,7 @@ def test_no_question_keeps_a_member_from_ending() -> None:
         askers.append(threading.current_thread())
 
     leader: Any = Leader()
-    leader.cluster_id, leader.lacks_room = 1, note_asker
+    leader.cluster_id, leader.probe_full_disk = 1, note_asker
     with serve_peer("room") as url:
         members = [Member(MemberId(n), f"m{n}", (url,), ()) for n in (1, 2)]
         leader.membership = Membership({member.member_id: member for member in members})

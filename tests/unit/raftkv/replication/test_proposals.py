@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from raftkv.api.admission import Mode
 from raftkv.api.measures.counters import Metrics
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replication import proposals
@@ -18,7 +19,7 @@ class Leader:
     """Applies all that it was given once somebody waits for it."""
 
     leader_id = member_id = term = 1
-    is_disk_full = is_swamped = False
+    mode = Mode.NORMAL
 
     def __init__(self) -> None:
         self.waiting: list[tuple[int, Any]] = []
