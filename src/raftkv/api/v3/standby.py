@@ -212,6 +212,8 @@ def grants(host: Host, call: Call, data: bytes) -> None:
 def users(host: Host, call: Call, data: bytes) -> None:
     """All users and roles. This saves a standby the download of a snapshot."""
     decode_request(UsersRequest, data)
+    if (refusal := host.machine.kv.refusal) is not None:  # a standby that is being filled
+        raise refusal.copy()
     rows = [KeyValue(key, value=row) for key, row in host.machine.auth.rows()]
     call.ok(encode(UsersResponse(_header(host), rows)))
 
