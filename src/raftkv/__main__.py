@@ -6,9 +6,12 @@ import gc
 import signal
 import sys
 
+from raftkv.installation import exit_if_incomplete
+
 
 def main() -> None:
     """Run the daemon."""
+    exit_if_incomplete("raftkvd")
     hang_up = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # it may be meant for an audit log
     gc.disable()  # it would look through all that is loaded again and again: a fifth of a start
     from raftkv.server.main import run  # noqa: PLC0415

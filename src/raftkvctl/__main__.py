@@ -9,6 +9,8 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from raftkv.installation import exit_if_incomplete
+
 IS_PROGRAM = __name__ == "__main__" or os.path.basename(sys.argv[0]) == "raftkvctl"  # noqa: PTH119
 if IS_PROGRAM and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
     # Python would answer Ctrl-C with a traceback while modules are loaded; ``main`` handles it.
@@ -16,6 +18,7 @@ if IS_PROGRAM and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
 if IS_PROGRAM:
     # Modules are no garbage. To look for some in them, now and at the exit, takes a fifth of a ``get``.
     gc.disable()
+    exit_if_incomplete("raftkvctl")
 
 from kvclient import KvClientError, LoginError, tls  # noqa: E402
 from kvclient.archive import ArchiveError  # noqa: E402
