@@ -39,7 +39,7 @@ PARTS = {
 """A file belongs to the first part that matches."""
 
 LONG_ONLY = (
-    *_charm("life consumers cluster_view networks"),
+    *_charm("cluster_view networks"),
     "integration/clients/test_http_clients",
     "integration/localjuju/plain/test_killed_agent",
     "integration/localjuju/test_faults",

@@ -22,7 +22,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 WRITES = 20
 TLS = "/etc/etcd/tls"
@@ -36,7 +36,6 @@ def folder(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def keys(juju, folder):
-    juju.model_config({"update-status-hook-interval": "10s"})
     juju.deploy(ETCD, "etcd", num_units=3)
     juju.deploy(AUTHORITY, "csr-authority")
     juju.deploy(CONSUMER, "app")
@@ -163,13 +162,14 @@ def test_an_application_reads_and_writes_with_the_bundle_that_it_is_told(juju, k
 
 
 def test_certificates_are_renewed_by_new_requests_before_they_end(juju, keys, writer):
+    juju.model_config({"update-status-hook-interval": "10s"})
     juju.config("csr-authority", {"validity-minutes": 1})
     juju.run("etcd/0", "rotate-certificates")
     look = f"openssl x509 -noout -serial -enddate -in {TLS}/server.crt; {PROCESS}"
     minutes = f"openssl x509 -noout -checkend 70 -in {TLS}/server.crt"
 
-    def is_short() -> bool:
-        done = juju.exec(f"{minutes} >/dev/null && echo long || echo short", unit="etcd/0")
+    def is_short(unit: str = "etcd/0") -> bool:
+        done = juju.exec(f"{minutes} >/dev/null && echo long || echo short", unit=unit)
         return done.stdout.strip() == "short"
 
     wait_for(is_short, 60, "the certificate lives for a minute")
@@ -192,7 +192,9 @@ def test_certificates_are_renewed_by_new_requests_before_they_end(juju, keys, wr
     assert after != request, "a renewal is a request of its own"
     juju.config("csr-authority", reset="validity-minutes")
     juju.run("etcd/0", "rotate-certificates")
-    wait_for(lambda: not is_short(), 60, "a longer life again")
+    units = juju.status().apps["etcd"].units
+    wait_for(lambda: not any(map(is_short, units)), 120, "a longer life again")
+    juju.model_config({"update-status-hook-interval": "5m"})
 
 
 def test_a_replaced_authority_waits_for_the_last_unit_to_trust_it(juju, keys, writer):

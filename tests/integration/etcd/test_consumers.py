@@ -17,7 +17,7 @@ from tests.integration.etcd.stories import Keys, list_endpoints, wait_healthy
 from tests.integration.etcd.test_authorities import read_bags, read_issuer
 from tests.kit.waiting import wait_for
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 HOME = "/var/lib/etcd-consumer"
 
@@ -83,7 +83,6 @@ def test_an_application_brings_its_certificate_and_has_the_keys_below_its_prefix
     assert related.exec(look, unit="etcd/0").stdout == before
 
 
-@pytest.mark.long
 def test_the_older_version_of_the_interface_is_answered_in_its_form(related):
     related.integrate("tenant:by-hand", "etcd:etcd-client")
     ask = """
@@ -138,7 +137,6 @@ def test_a_file_is_rendered_from_a_key_and_follows_it(related):
     wait_for(lambda: is_rendered("db-2"), 30, "the file follows the key")
 
 
-@pytest.mark.long
 def test_a_provider_that_answers_requests_signs_and_applications_are_told(related):
     related.deploy(AUTHORITY, "csr-authority")
     related.integrate("etcd:certificates", "csr-authority:certificates")
@@ -158,7 +156,6 @@ def test_a_provider_that_answers_requests_signs_and_applications_are_told(relate
     assert "etcdserver" in related.exec(f"{ask} {url}/version", unit="app/0").stdout
 
 
-@pytest.mark.long
 def test_consumers_are_told_when_members_come_and_go(related):
     related.add_unit("etcd")
     wait_healthy(related, 2)
@@ -200,7 +197,6 @@ def test_charm_and_engine_are_replaced_member_by_member_and_nothing_is_lost(rela
     assert keys.put("after-refresh", "1") > revision
 
 
-@pytest.mark.long
 def test_an_application_that_goes_is_let_in_no_more(related, tmp_path):
     tls = {}
     homes = {"app:store etcd:db": HOME + "/store", "tenant:etcd etcd:etcd-client": TENANT_HOME}

@@ -24,11 +24,11 @@ from tests.integration.etcd.stories import Curl, is_healthy, leader_of, message_
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 WRITE_INTERVAL_S = 0.05
 """Often enough to see every pause, and the machine is left to the hooks."""
-FAILOVER_S = 3.0 if os.environ.get("RAFTKV_LONG") else 30.0
+FAILOVER_S = 3.0
 LEASE_S = 5
 MOVED_PORT = 3379
 """Of clients, once the options have been changed."""
@@ -182,7 +182,7 @@ def test_a_related_authority_signs_the_servers_of_a_running_cluster(juju):
     wait_healthy(juju, 1)
 
 
-@pytest.mark.parametrize("members", [3, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.parametrize("members", [3, 5])
 def test_units_are_added(story, members):
     _count_pause(story.writer, f"to {members} units", lambda: story.grow(members))
     story.assert_nothing_lost(members)
@@ -327,7 +327,7 @@ def test_the_machine_of_the_raft_leader_dies_and_comes_back(story):
     story.assert_nothing_lost(count)
 
 
-@pytest.mark.parametrize("left", [pytest.param(3, marks=pytest.mark.long), 1])
+@pytest.mark.parametrize("left", [3, 1])
 def test_the_units_that_lead_juju_and_raft_are_removed_at_once(story, left):
     juju_leader = leader_of(story.juju.status())
     if story.find_raft_leader() == juju_leader:
@@ -340,7 +340,6 @@ def test_the_units_that_lead_juju_and_raft_are_removed_at_once(story, left):
     story.assert_nothing_lost(left)
 
 
-@pytest.mark.long
 def test_the_unit_that_leads_both_is_removed(story):
     story.grow(2)
     unit = leader_of(story.juju.status())
@@ -351,7 +350,6 @@ def test_the_unit_that_leads_both_is_removed(story):
     story.assert_nothing_lost(1)
 
 
-@pytest.mark.long
 def test_units_leave_one_after_the_other(story):
     story.grow(3)
     for left in (2, 1):

@@ -9,7 +9,7 @@ from tests.integration.etcd.conftest import ETCD
 from tests.integration.etcd.stories import Keys, leader_of, wait_healthy
 from tests.kit.waiting import wait_for
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 
 def wait_for_departure(juju: jubilant.Juju, unit: str) -> None:

@@ -8,7 +8,7 @@ import pytest
 from tests.integration.etcd.conftest import ETCD
 from tests.integration.etcd.stories import Curl, wait_healthy
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 
 def find_free_storage(juju) -> str:

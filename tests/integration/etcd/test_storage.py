@@ -13,7 +13,7 @@ from tests.integration.etcd.stories import Keys, is_healthy, list_endpoints, wai
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.long]
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 WRITES = 20
 UNIT = "etcd/1"
