@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable
 
-PATIENCE = 1 if os.environ.get("RAFTKV_LONG") else 4
-"""Only long tests judge how fast a machine is: the others may run on a slow one, all at once."""
+PATIENCE = 4
+"""A wait does not judge how fast a machine is: tests may run on a slow one, all at once."""
 
 
 def wait_for(condition: Callable[[], object], timeout_s: float, what: str) -> None:
     """Ask again until the condition holds; ``PATIENCE`` times as long as it should take.
 
+    It asks less often as time passes, because asking competes with the awaited work for the processor.
+
     Raises:
         TimeoutError: it did not within the time limit.
     """
-    deadline = time.monotonic() + timeout_s * PATIENCE
+    began_s = time.monotonic()
     while not condition():
-        if time.monotonic() > deadline:
+        waited_s = time.monotonic() - began_s
+        if waited_s > timeout_s * PATIENCE:
             raise TimeoutError(f"not within {timeout_s * PATIENCE} s: {what}")
-        time.sleep(0.02)
+        time.sleep(min(max(0.02, waited_s / 20), 1.0))
