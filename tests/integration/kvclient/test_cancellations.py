@@ -9,7 +9,7 @@ import pytest
 
 from etcdwire.http.http2_client import ClientSession
 from kvclient import AsyncClient, AsyncKeptLease
-from tests.kit.servers import Cluster
+from raftkv.testing import Cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.parametrize("turns", range(12))]
 """Of the event loop, from the arrival of an answer until well after it was handed on."""
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.long, pytest.mark.parametrize("turns", range(12))]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster("raftkv", tmp_path_factory.mktemp("cancellations")) as made:
+    with Cluster(directory=tmp_path_factory.mktemp("cancellations")) as made:
         yield made
 
 

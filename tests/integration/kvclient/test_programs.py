@@ -28,14 +28,15 @@ from kvclient import (
     put,
     version,
 )
+from raftkv.testing import Cluster
 from raftkvctl.__main__ import run
-from tests.kit.servers import PATIENT_S, Cluster, free_ports
+from tests.kit.servers import PATIENT_S, free_ports
 from tests.kit.waiting import wait_for
 
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with Cluster("raftkv", tmp_path_factory.mktemp("programs")) as cluster:
+    with Cluster(directory=tmp_path_factory.mktemp("programs")) as cluster:
         yield cluster.endpoints[0]
 
 
