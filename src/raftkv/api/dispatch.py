@@ -81,7 +81,8 @@ class Dispatcher:
         counter = self._host.metrics.methods[path]
         counter.started += 1
         counter.received_bytes += size_bytes
-        return counter if counter.handling is None else TimedOutcome(counter)
+        is_timed = counter.to_time or counter.handling is not None
+        return TimedOutcome(counter) if is_timed else counter
 
     def call(self, method: Unary, metadata: Metadata, call: Call, message: bytes) -> None:
         """Serve a unary call."""
@@ -165,11 +166,12 @@ def may_batch(host: Host, path: bytes) -> bool:
 
     Only then may a worker process submit many of them at once (``server.workers.gathered``).
     """
-    machine, sink = host.machine, host.audit
+    machine, sink, counter = host.machine, host.audit, host.metrics.methods[path]
     return not (
         machine.auth.enabled
         or machine.is_guarded
         or host.leader_id == NO_MEMBER
-        or host.metrics.methods[path].handling is not None
+        or counter.to_time > 0
+        or counter.handling is not None
         or (sink is not None and (sink.reads or path == TXN_PATH))
     )

@@ -59,12 +59,20 @@ def test_members_leader_and_latency(cluster: Cluster, browser: Browser, tmp_path
     assert browser.text("#role") == "leader"
     assert browser.text("#name") == f"m{leader}"
     assert browser.text("#members").split().count("follower") == 2
-    assert browser.text("#statement") == "3 members: 1 may fail."
+    assert browser.text("#statement") == "3 members, tolerates 1 failure."
     followers = "document.querySelectorAll('#latency path.usual').length"
     wait_for(lambda: browser.evaluate(followers) == 2, WAIT_S, "a line for each follower")
     drawn = "[...document.querySelectorAll('#latency path')].every(p => p.getTotalLength() > 20)"
     wait_for(lambda: browser.evaluate(drawn), WAIT_S, "the lines grow")
-    assert browser.text("#legend").split() == [f"m{i}" for i in range(3) if i != leader]
+    assert browser.text("#latency-legend").split() == [f"m{i}" for i in range(3) if i != leader]
+    with cluster.client([cluster.endpoints[leader]]) as client:
+
+        def charts_latency() -> bool:
+            client.put(b"app/key00", client.get(b"app/key00"))
+            lines = "document.querySelectorAll('#request-latency path.usual').length"
+            return browser.evaluate(lines) == 2
+
+        wait_for(charts_latency, WAIT_S, "a line each for reads and writes")
     for scheme in ("light", "dark"):
         browser.prefer(scheme)
         target = Path(os.environ.get("SCREENSHOTS", tmp_path)) / f"dashboard-{scheme}.png"
@@ -174,13 +182,13 @@ def test_a_dead_member_is_shown_as_dead(tmp_path: Path) -> None:
         )
         assert dead in browser.text("#members .down")
         assert "8 keys" in " ".join(browser.text("#tiles").split()), "without the deleted one"
-        axis = "document.querySelector('#changes').textContent"
+        axis = "document.querySelector('#traffic').textContent"
         wait_for(lambda: "60 s" in browser.evaluate(axis), WAIT_S, "the last minute")
         for span in ("hour", "day"):
             browser.click(f"#span-{span}")
             drawn = (
-                "/\\d\\d:\\d\\d/.test(document.querySelector('#changes').textContent)"
-                " && document.querySelectorAll('#changes path').length === 1"
+                "/\\d\\d:\\d\\d/.test(document.querySelector('#traffic').textContent)"
+                " && document.querySelectorAll('#traffic path[data-member=writes]').length === 1"
             )
             wait_for(lambda: browser.evaluate(drawn), WAIT_S, f"the last {span}")  # noqa: B023
         browser.click("#span-minute")

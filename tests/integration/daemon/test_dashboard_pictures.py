@@ -111,6 +111,9 @@ def make_state(
 def make_minute(now: int, measured: set[int]) -> dict[str, Any]:
     seconds = range(now - 60, now + 1)
     return {
+        "reads": [(at, 900 + 50 * (at % 5)) for at in seconds],
+        "readLatency": [(at, 0.4, 0.9) for at in seconds],
+        "writeLatency": [(at, 2.5, 80 if at % 30 == 0 else 4 + at % 2) for at in seconds],
         "writes": [(at, 400 + 30 * (at % 7)) for at in seconds],
         "syncs": [(at, 0.8 + at % 3 / 10, 9 if at % 20 == 0 else 1.9) for at in seconds],
         "roundTrips": {
@@ -201,6 +204,10 @@ def test_every_condition_looks_right_on_every_screen(browser: Browser, condition
             taken = take_pictures(browser, condition, f"http://127.0.0.1:{server.server_port}")
         finally:
             server.shutdown()
+    spikes = (
+        "[...document.querySelectorAll('#request-latency .clipped')].map(one => one.textContent)"
+    )
+    assert browser.evaluate(spikes) == ([] if condition == "log-in" else ["writes: 80 ms"] * 2)
     browser.open("about:blank")
     different = {name: compare(browser, name, data) for name, data in taken.items()}
     assert all(difference <= DIFFERENCE_MAX for difference in different.values()), different

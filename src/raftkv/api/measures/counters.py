@@ -17,6 +17,7 @@ from typing import Final
 from etcdwire.data_classes import changeable
 from etcdwire.errors import Code
 from raftkv.api.pages.activity import Activity
+from raftkv.api.pages.traffic import Traffic
 from raftkv.values import Index, MemberId
 
 DISK_BUCKETS_S: Final = tuple(0.001 * 2**n for n in range(14))
@@ -30,6 +31,8 @@ OVERLAP_S: Final = 3.0
 SAMPLES_MAX: Final = 600
 """Round trips kept per peer: a minute of heartbeats at etcd's default."""
 
+TIMED_CALLS: Final = 32
+"""Per method and second. Timing every call would cost throughput, so that takes ``--metrics extensive``."""
 LATEST_MAX: Final = 64
 """Syncs and acknowledgements kept to compare disks."""
 _LOG: Final = logging.getLogger("raftkv")
@@ -81,6 +84,7 @@ class MethodCounter:
     """Calls of one gRPC method, over any transport."""
 
     __slots__ = (
+        "durations",
         "failed",
         "handling",
         "kind",
@@ -92,6 +96,7 @@ class MethodCounter:
         "sent_bytes",
         "service",
         "started",
+        "to_time",
     )
 
     def __init__(self, path: bytes, kind: str) -> None:
@@ -105,6 +110,10 @@ class MethodCounter:
         """By gRPC code."""
         self.handling: Histogram | None = None
         """Seconds of each call, where somebody asked for them."""
+        self.to_time = 0
+        """How many of the next calls are timed for the dashboard."""
+        self.durations: list[float] = []
+        """Seconds of those calls."""
         self.received = self.sent = 0
         """Messages of streams; a unary call has one each way, unless it fails."""
         self.received_bytes = self.sent_bytes = 0
@@ -114,6 +123,11 @@ class MethodCounter:
     def totals(self) -> MethodCounter:
         """Where messages are counted."""
         return self
+
+    def take_durations(self) -> list[float]:
+        """Return the seconds of the calls that were timed since the last time, and time some more."""
+        durations, self.durations, self.to_time = self.durations, [], TIMED_CALLS
+        return durations
 
     def succeed(self, sent_bytes: int = 0) -> None:
         """A call succeeded."""
@@ -126,12 +140,14 @@ class MethodCounter:
 
 
 class TimedOutcome:
-    """Replaces the counter in one call to measure its duration (``--metrics extensive``)."""
+    """Replaces the counter in one call to measure its duration."""
 
-    __slots__ = ("_began_s", "totals")
+    __slots__ = ("_began_s", "_is_sampled", "totals")
 
     def __init__(self, counter: MethodCounter) -> None:
         self.totals = counter
+        self._is_sampled = counter.to_time > 0
+        counter.to_time -= self._is_sampled
         self._began_s = time.monotonic()
 
     def succeed(self, sent_bytes: int = 0) -> None:
@@ -143,8 +159,11 @@ class TimedOutcome:
         self._end()
 
     def _end(self) -> None:
+        took_s = time.monotonic() - self._began_s
+        if self._is_sampled:
+            self.totals.durations.append(took_s)
         if self.totals.handling is not None:
-            self.totals.handling.observe(time.monotonic() - self._began_s)
+            self.totals.handling.observe(took_s)
 
 
 Outcome = MethodCounter | TimedOutcome
@@ -247,6 +266,7 @@ class Metrics:
     """By path."""
     peers: dict[MemberId, PeerMetrics] = field(default_factory=dict)
     activity: Activity = field(default_factory=Activity)
+    traffic: Traffic = field(default_factory=Traffic)
     appends_sent: AppendRate = field(default_factory=AppendRate)
     appends_received: AppendRate = field(default_factory=AppendRate)
     log_sync: Histogram = field(default_factory=Histogram)

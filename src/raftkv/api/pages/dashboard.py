@@ -95,11 +95,11 @@ def _respond_history(host: Host, request: HttpRequest, caller: Caller, reply: Ht
     seconds = min(max(int(request.path.rpartition("/")[2]), 60), HISTORY_MAX_S)
     until_s = int(time.time())
     first_s = until_s - seconds
-    kept = host.samples
+    kept, traffic = host.samples, host.metrics.traffic.describe(seconds)
 
     def read() -> dict[str, Any]:
         samples = kept.read(first_s * 1000, until_s * 1000) if kept is not None else []
-        return {"now": until_s, **describe_samples(samples, first_s, seconds)}
+        return {"now": until_s, **traffic, **describe_samples(samples, first_s, seconds)}
 
     host.read_in_background(read, lambda found: _respond(reply, found))
 
@@ -157,5 +157,5 @@ def describe(host: Host) -> dict[str, Any]:
             {"member": f"{member_id:x}", "type": AlarmType.name_of(kind)}
             for member_id, kind in sorted(machine.alarms.active)
         ],
-        "minute": metrics.activity.describe(),
+        "minute": metrics.activity.describe() | metrics.traffic.describe(60),
     }

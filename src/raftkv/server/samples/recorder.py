@@ -49,6 +49,10 @@ LOOK_S: Final = 0.25
 RECENT: Final = 720
 """Samples in memory, an hour: a full disk takes none."""
 METHODS: Final = 4
+CHARTED: Final = tuple(
+    b"/etcdserverpb.KV/" + name for name in (b"Range", b"Put", b"DeleteRange", b"Txn")
+)
+"""The dashboard shows their latency: reads first, then writes."""
 TROUBLE_CHARS: Final = 80
 JUMP_MS: Final = 500
 WARNING_INTERVAL_S: Final = 3600.0
@@ -206,6 +210,13 @@ class Recorder:
         trips = {i: metrics.peers[i].samples for i in others if leads and i in metrics.peers}
         syncs = metrics.log_sync.count, list(metrics.log_syncs)
         activity.note(now_s, count_writes(host), syncs, trips)
+        ranges, *writes = (metrics.methods[path] for path in CHARTED)
+        metrics.traffic.note(
+            int(now_s),
+            ranges.started + host.machine.counts_v2.get(("gets", True), 0),
+            ranges.take_durations(),
+            [took_s for counter in writes for took_s in counter.take_durations()],
+        )
         activity.note_silence(now_s, (one for one in others if host.peer_trouble(one)))
 
     def _take(self, now_s: float, wall_s: float) -> MemberSample:

@@ -52,9 +52,10 @@ function show(state) {
 }
 
 function showTiles(state) {
-  const { writes, syncs } = state.minute;
+  const { reads, writes, syncs } = state.minute;
   const share = state.usedBytes / state.quotaBytes;
   const rows = [
+    ["reads per second", reads.length ? reads[reads.length - 1][1] : "–"],
     ["writes per second", writes.length ? writes[writes.length - 1][1] : "–"],
     ["log sync", syncs.length ? `${syncs[syncs.length - 1][1].toFixed(2)} ms` : "–"],
     ["keys", state.keys],
@@ -62,8 +63,7 @@ function showTiles(state) {
     ["file of the database", size(state.sizeBytes)],
     ["watchers", state.watchers],
     ["leases", state.leases],
-    ["revision", state.revision],
-    ["Raft term", state.term],
+    [`revision, in Raft term ${state.term}`, state.revision],
     [`version, API of etcd ${state.api}`, state.version],
   ];
   byId("tiles").replaceChildren(...rows.map(([text, value, warns]) => {

@@ -20,17 +20,12 @@ export function drawActivity(state, leader) {
   const names = new Map(state.members.map((member) => [member.id, member.name]));
   const trips = state.members.filter((member) => shown.roundTrips[member.id])
     .map((member) => [member.id, shown.roundTrips[member.id]]);
-  drawChart("changes", shown.now, "/s", 10, [["writes", "var(--accent)", shown.writes]]);
+  const byKind = (reads, writes) => [["reads", "var(--c1)", reads], ["writes", "var(--c0)", writes]];
+  drawChart("traffic", shown.now, "/s", 10, byKind(shown.reads, shown.writes));
+  drawChart("request-latency", shown.now, "ms", 1, byKind(shown.readLatency, shown.writeLatency));
   drawChart("syncs", shown.now, "ms", 1, [["sync", "var(--accent)", shown.syncs]]);
   byId("latency-figure").hidden = !trips.length;
   drawChart("latency", shown.now, "ms", 1, trips.map(([id, points]) => [names.get(id), colours.get(id), points]));
-  byId("legend").replaceChildren(...trips.map(([id]) => {
-    const item = make("li");
-    const dot = make("i");
-    dot.style.background = colours.get(id);
-    item.append(dot, names.get(id));
-    return item;
-  }));
   const note = byId("latency-note");
   note.hidden = trips.length > 0 || state.members.length < 2 || state.isLeader || !leader;
   if (!note.hidden) {
@@ -58,7 +53,7 @@ function draw(name, attributes, text) {
 }
 
 // Lines of [name, colour, [[time, usual value, longest], ...]], in the pixels that the chart has. The scale follows
-// the usual values: a single slow one goes up to the edge and does not flatten the rest.
+// the usual values: a spike is cut off at the edge and marked, so that it does not flatten the rest.
 function drawChart(id, now, unit, least, lines) {
   const length = SPANS[span];
   const values = lines.flatMap(([, , points]) => points.flatMap((point) => point.slice(1))).sort((a, b) => a - b);
@@ -87,8 +82,29 @@ function drawChart(id, now, unit, least, lines) {
         parts.push(path);
       }
     }
+    for (const [at, ...measured] of inside) {
+      const peak = Math.max(...measured);
+      if (peak > top) parts.push(markSpike(x(at), colour, `${name}: ${short(peak)} ${unit}`));
+    }
   }
   byId(id).replaceChildren(...parts);
+  byId(`${id}-legend`)?.replaceChildren(...lines.map(([name, colour]) => nameLine(name, colour)));
+}
+
+// An arrow above the chart. Pointing at it shows the value.
+function markSpike(x, colour, text) {
+  const arrow = draw("polygon", { class: "clipped", points: `${x - 4},${TOP - 2} ${x + 4},${TOP - 2} ${x},0` });
+  arrow.style.fill = colour;
+  arrow.append(draw("title", {}, text));
+  return arrow;
+}
+
+function nameLine(name, colour) {
+  const item = make("li");
+  const dot = make("i");
+  dot.style.background = colour;
+  item.append(dot, name);
+  return item;
 }
 
 // A line with gaps where nothing was measured.

@@ -3,6 +3,7 @@
 import { byId, make } from "./page.js";
 
 const nameOf = (member) => member.name || member.id;
+const failures = (count) => `${count} failure${count === 1 ? "" : "s"}`;
 const clock = (seconds) => new Date(1000 * seconds).toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
 
 function listed(names, word) {
@@ -30,7 +31,7 @@ export function judge(state) {
   }
   if (silent.length) {
     const since = Math.min(...silent.map((member) => member.silentSince || state.now));
-    const rest = spare ? `${spare} more may fail.` : "one more failure stops writes.";
+    const rest = spare ? `the cluster tolerates ${failures(spare)} more.` : "one more failure stops writes.";
     return {
       badge: `${listed(names, "and")} ${names.length > 1 ? "are" : "is"} down`, kind: "warn",
       text: `${listed(names, "and")} ${names.length > 1 ? "are" : "is"} down since ${clock(since)}: ${rest}`,
@@ -40,7 +41,7 @@ export function judge(state) {
     return { badge: "takes no writes", kind: "warn", text: `This cluster takes no writes: ${state.part}. See raftkvctl standby status.` };
   }
   const text = voters.length < 2 ? "One member: when it is down, so is the database."
-    : spare ? `${voters.length} members: ${spare} may fail.` : `${voters.length} members: none may fail. Add one.`;
+    : spare ? `${voters.length} members, tolerates ${failures(spare)}.` : `${voters.length} members, tolerates 0 failures. Add one.`;
   return { badge: "healthy", kind: "good", text };
 }
 
