@@ -102,7 +102,8 @@ def _format_parameter(parameter: inspect.Parameter) -> str:
     stars = {parameter.VAR_POSITIONAL: "*", parameter.VAR_KEYWORD: "**"}.get(parameter.kind, "")
     text = f"{stars}{parameter.name}"
     if parameter.annotation is not parameter.empty:
-        text += f": {parameter.annotation}"
+        # Programs pass a `Client` or an `AsyncClient`: their base classes are not public.
+        text += f": {parameter.annotation}".replace("BaseClient", "Client")
     if parameter.default is not parameter.empty:
         text += f" = {'...' if callable(parameter.default) else repr(parameter.default)}"
     return text

@@ -14,9 +14,10 @@ import sys
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from etcdwire import messages as m
+from kvclient.async_base_client import AsyncBaseClient
 from kvclient.connections.failover import ROUND_PAUSE_S
 from kvclient.connections.time_limits import finish, within
 from kvclient.coordination.candidacy import Candidacy, Step
@@ -41,9 +42,6 @@ from kvclient.methods.limited import AsyncLimitedCalls
 from kvclient.text import Text, as_bytes
 from kvclient.watches import CompactedError
 
-if TYPE_CHECKING:
-    from kvclient.async_client import AsyncClient
-
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 WATCH_S: Final = 30.0
@@ -66,7 +64,7 @@ class AsyncKeptLease:
     renewal was sent, on this process's own clock.
     """
 
-    def __init__(self, client: AsyncClient, lease_id: int, ttl_s: int, until_s: float) -> None:
+    def __init__(self, client: AsyncBaseClient, lease_id: int, ttl_s: int, until_s: float) -> None:
         self.lease_id = lease_id
         self.ttl_s = ttl_s
         self.lost = asyncio.Event()
@@ -78,7 +76,7 @@ class AsyncKeptLease:
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     @classmethod
-    async def start(cls, client: AsyncClient, ttl_s: int) -> AsyncKeptLease:
+    async def start(cls, client: AsyncBaseClient, ttl_s: int) -> AsyncKeptLease:
         """Grant a lease and keep it."""
         lease_id = choose_lease_id()
         steps = begin_kept(ttl_s, lease_id, asyncio.get_running_loop().time)
@@ -165,7 +163,7 @@ class AsyncKeptLease:
 class _Candidate(Candidacy[AsyncKeptLease]):
     """Carries out a candidacy on the caller's event loop."""
 
-    def __init__(self, client: AsyncClient, name: Text, ttl_s: int) -> None:
+    def __init__(self, client: AsyncBaseClient, name: Text, ttl_s: int) -> None:
         super().__init__(name, ttl_s)
         self._client = client
         self._given_up: asyncio.Event | None = None
@@ -295,7 +293,7 @@ class AsyncLock(_Candidate):
 
     _keeps_turn = True
 
-    def __init__(self, client: AsyncClient, name: Text, ttl_s: int = 10) -> None:
+    def __init__(self, client: AsyncBaseClient, name: Text, ttl_s: int = 10) -> None:
         """``ttl_s``: the lock expires when its holder has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
 
@@ -343,7 +341,7 @@ class AsyncLock(_Candidate):
 class AsyncElection(_Candidate):
     """Campaign for leadership below a name, or watch who leads."""
 
-    def __init__(self, client: AsyncClient, name: Text, ttl_s: int = 10) -> None:
+    def __init__(self, client: AsyncBaseClient, name: Text, ttl_s: int = 10) -> None:
         """``ttl_s``: leadership expires when the leader has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
 

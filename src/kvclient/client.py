@@ -3,25 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Iterable
-from contextlib import closing
+from collections.abc import Callable, Iterable
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, overload
 
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
+from kvclient.base_client import BaseClient
 from kvclient.connections.connection import Connection
-from kvclient.connections.login import is_ended
-from kvclient.connections.session import Session
 from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.answers import Metadata
-from kvclient.methods.auth import AuthCalls
 from kvclient.methods.calls import ask
-from kvclient.methods.keys import KeyCalls
-from kvclient.methods.leases import LeaseCalls
-from kvclient.methods.maintenance import MaintenanceCalls
-from kvclient.methods.members import Member, MemberCalls, MemberStatus
+from kvclient.methods.members import Member, MemberStatus
 from kvclient.text import Text, as_bytes, prefix_end, prefix_range
 from kvclient.tls import ClientTLS
 from kvclient.transactions import TxnResult, ask_txn
@@ -62,7 +56,7 @@ def receive_snapshot(
     return size
 
 
-class Client(KeyCalls, MemberCalls, AuthCalls, MaintenanceCalls, LeaseCalls, Session):
+class Client(BaseClient):
     """A client of one cluster. Every call returns or fails within ``timeout_s``.
 
     It is thread-safe. A forked process may go on using it, over connections of its own.
@@ -164,64 +158,6 @@ class Client(KeyCalls, MemberCalls, AuthCalls, MaintenanceCalls, LeaseCalls, Ses
 
         return ask_health(url, self._tls.context, self._timeout_s, self._tls.server_name)
 
-    def watch(
-        self,
-        key: Text,
-        range_end: Text = b"",
-        start_revision: int = 0,
-        *,
-        prev_kv: bool = False,
-        progress_notify: bool = False,
-        timeout_s: float | None = None,
-    ) -> Generator[m.WatchResponse, None, None]:
-        """Answers of one watch until the connection breaks; close the iterator to stop.
-
-        ``timeout_s`` bounds the wait for each answer. ``watch_key``, ``watch_prefix`` and ``Watch`` go on
-        after a break.
-
-        Example: ``for answer in client.watch("app/port"): print(answer.events)``
-
-        Raises:
-            Unavailable: the connection broke, or nothing came in time.
-        """
-        wanted = m.WatchCreateRequest(
-            as_bytes(key),
-            as_bytes(range_end),
-            start_revision,
-            prev_kv=prev_kv,
-            progress_notify=progress_notify,
-        )
-        metadata = self.metadata()
-        with closing(self._watch_once(wanted, metadata, timeout_s)) as answers:
-            first = next(answers)
-            if not first.canceled or not self._username or not is_ended(first.cancel_reason):
-                yield first
-                yield from answers
-                return
-        self._login.forget(metadata)
-        with closing(self._watch_once(wanted, self.metadata(), timeout_s)) as answers:
-            yield from answers
-
-    def _watch_once(
-        self, wanted: m.WatchCreateRequest, metadata: Metadata, timeout_s: float | None
-    ) -> Generator[m.WatchResponse, None, None]:
-        limit_s = self._timeout_s if timeout_s is None else min(timeout_s, self._timeout_s)
-        until_s = time.monotonic() + limit_s
-        connection = self.dial_any(limit_s)
-        first_s = max(min(self.share_s, until_s - time.monotonic()), 0.001)
-        try:
-            _, stream = connection.open(
-                b"/etcdserverpb.Watch/Watch",
-                encode(m.WatchRequest(create_request=wanted)),
-                end=False,
-                timeout_s=first_s,
-                metadata=metadata,
-            )
-            for body in connection.messages(stream, timeout_s, first_timeout_s=first_s):
-                yield decode(m.WatchResponse, body)
-        finally:
-            connection.close()
-
     def watch_key(
         self, key: Text, start_revision: int = 0, *, timeout_s: float | None = None
     ) -> Changes:
@@ -251,6 +187,6 @@ class Client(KeyCalls, MemberCalls, AuthCalls, MaintenanceCalls, LeaseCalls, Ses
 
         Example: ``with client.lock("jobs") as lock: ...``
         """
-        from kvclient.locks import Lock  # noqa: PLC0415 - it needs this module
+        from kvclient.locks import Lock  # noqa: PLC0415 - it loads asyncio
 
         return Lock(self, name, ttl_s)

@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
 from etcdwire import messages as m
+from kvclient.base_client import BaseClient
 from kvclient.coordination import forks
 from kvclient.coordination.shared_tasks import look_at
 from kvclient.entries import Change, changes_of
@@ -20,8 +21,7 @@ from kvclient.methods.limited import AsyncLimitedCalls, LimitedCalls
 from kvclient.watches import Watch
 
 if TYPE_CHECKING:
-    from kvclient.async_client import AsyncClient
-    from kvclient.client import Client
+    from kvclient.async_base_client import AsyncBaseClient
 
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 _TWICE_BYTES_MAX: Final = 200_000
@@ -102,7 +102,7 @@ class Changes:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         key: bytes,
         range_end: bytes,
         start_revision: int,
@@ -182,7 +182,7 @@ class _Reader:
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: AsyncBaseClient,
         key: bytes,
         range_end: bytes,
         start_revision: int,
@@ -233,7 +233,7 @@ class AsyncChanges:
 
     def __init__(
         self,
-        client: AsyncClient,
+        client: AsyncBaseClient,
         key: bytes,
         range_end: bytes,
         start_revision: int,

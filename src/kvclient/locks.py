@@ -16,9 +16,10 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdwire import messages as m
+from kvclient.base_client import BaseClient
 from kvclient.connections.failover import ROUND_PAUSE_S
 from kvclient.coordination.candidacy import Candidacy, Step
 from kvclient.coordination.exits import at_end, sure
@@ -42,9 +43,6 @@ from kvclient.methods.limited import LimitedCalls
 from kvclient.text import Text, as_bytes
 from kvclient.watches import CompactedError, Watch
 
-if TYPE_CHECKING:
-    from kvclient.client import Client
-
 __all__ = [
     "Election",
     "Leader",
@@ -63,7 +61,7 @@ WATCH_S: Final = 5.0
 class _Candidate(Candidacy[KeptLease]):
     """Carries out a candidacy on the caller's thread."""
 
-    def __init__(self, client: Client, name: Text, ttl_s: int) -> None:
+    def __init__(self, client: BaseClient, name: Text, ttl_s: int) -> None:
         self._client = client.clone()
         super().__init__(name, ttl_s)
         self._turn = ThreadTurn()
@@ -227,7 +225,9 @@ def _left_s(deadline: float | None) -> float:
     return math.inf if deadline is None else deadline - time.monotonic()
 
 
-def wait_for_deletion(client: Client, key: bytes, start_revision: int, timeout_s: float) -> None:
+def wait_for_deletion(
+    client: BaseClient, key: bytes, start_revision: int, timeout_s: float
+) -> None:
     """Return when a key is deleted, at the latest after the time limit, or when asking fails."""
     deadline = time.monotonic() + timeout_s
     # Closed here: an interrupt while a forgotten iterator is closed would be ignored.
@@ -247,7 +247,7 @@ class Lock(_Candidate):
 
     _keeps_turn = True
 
-    def __init__(self, client: Client, name: Text, ttl_s: int = 10) -> None:
+    def __init__(self, client: BaseClient, name: Text, ttl_s: int = 10) -> None:
         """``ttl_s``: the lock expires when its holder has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
 
@@ -305,7 +305,7 @@ class Lock(_Candidate):
 class Election(_Candidate):
     """Campaign for leadership below a name, or watch who leads."""
 
-    def __init__(self, client: Client, name: Text, ttl_s: int = 10) -> None:
+    def __init__(self, client: BaseClient, name: Text, ttl_s: int = 10) -> None:
         """``ttl_s``: leadership expires when the leader has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
 
@@ -342,7 +342,7 @@ class Election(_Candidate):
             yield from map(name_leader, answers)
 
 
-def follow_leaders(client: Client, prefix: bytes) -> Generator[m.RangeResponse, None, None]:
+def follow_leaders(client: BaseClient, prefix: bytes) -> Generator[m.RangeResponse, None, None]:
     """What ``Election.observe`` yields, as answers with the leader's whole row."""
     succession = Succession(prefix)
     while True:

@@ -9,11 +9,12 @@ import contextlib
 import math
 import time
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING, Final, SupportsInt
+from typing import Final, SupportsInt
 
 from etcdwire import messages as m
 from etcdwire.errors import Code
 from etcdwire.protobuf import decode, encode
+from kvclient.base_client import BaseClient
 from kvclient.connections import resumption as policy
 from kvclient.connections.connection import Connection
 from kvclient.connections.login import is_ended
@@ -22,9 +23,6 @@ from kvclient.errors import KvClientError, RequestError, Unavailable
 from kvclient.methods.answers import Metadata
 from kvclient.releases import keeps_deletions, orders_progress
 from kvclient.text import Text, as_bytes
-
-if TYPE_CHECKING:
-    from kvclient.client import Client
 
 WATCH_PATH: Final = b"/etcdserverpb.Watch/Watch"
 NEEDS_LEADER: Final[Metadata] = ((b"hasleader", b"true"),)
@@ -199,7 +197,7 @@ class Watch:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         key: Text,
         range_end: Text = b"",
         start_revision: int | None = 0,

@@ -53,18 +53,16 @@ def test_file_length() -> None:
     assert [p for p in SOURCES if len(p.read_text().splitlines()) > FILE_LINES_MAX] == []
 
 
-def imports_of(tree: ast.AST, known: set[str]) -> set[str]:
-    """The modules of ours that are imported when a module is loaded, or for its types."""
+def imports_of(path: Path, known: set[str]) -> set[str]:
+    """The modules of ours that a module imports, also in a function or only for its types."""
     found: set[str] = set()
-    for node in ast.iter_child_nodes(tree):
+    for node in nodes_of(path):
         if isinstance(node, ast.ImportFrom):
             module = node.module or ""
             names = {f"{module}.{alias.name}" for alias in node.names}
             found |= {name if name in known else module for name in names}
         elif isinstance(node, ast.Import):
             found |= {alias.name for alias in node.names}
-        elif not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            found |= imports_of(node, known)
     return found & known
 
 
@@ -74,13 +72,7 @@ def test_no_modules_import_each_other() -> None:
         ".".join(path.relative_to(source).with_suffix("").parts).removesuffix(".__init__"): path
         for path in source.rglob("*.py")
     }
-    graph = {
-        name: imports_of(ast.parse(path.read_text()), set(modules)) - {name}
-        for name, path in modules.items()
-    }
-    # A client makes locks and watches, which need a client.
-    for factory in ("kvclient.client", "kvclient.async_client"):
-        graph[factory] -= {"kvclient.locks", "kvclient.aio_locks", "kvclient.following"}
+    graph = {name: imports_of(path, set(modules)) - {name} for name, path in modules.items()}
     TopologicalSorter(graph).prepare()
 
 

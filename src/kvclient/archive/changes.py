@@ -12,7 +12,7 @@ from etcdwire.protobuf import decode, encode
 from kvclient.errors import RequestError, Unavailable
 
 if TYPE_CHECKING:
-    from kvclient.client import Client
+    from kvclient.base_client import BaseClient
     from kvclient.connections.connection import Connection
 
 ANSWER_S: Final = 10.0
@@ -23,7 +23,7 @@ _RENUMBERED: Final = "a promotion came between, or this cluster made a new copy 
 
 
 def pull_changes(
-    client: Client, start_revision: int, dial: Callable[[], Connection] | None = None
+    client: BaseClient, start_revision: int, dial: Callable[[], Connection] | None = None
 ) -> Iterator[tuple[int, list[Row]]]:
     """(cluster, rows of whole revisions) as they come; without rows after a second without any.
 
@@ -50,7 +50,7 @@ def pull_changes(
         connection.close()
 
 
-def _ask(client: Client, connection: Connection, start_revision: int) -> ChangesResponse:
+def _ask(client: BaseClient, connection: Connection, start_revision: int) -> ChangesResponse:
     """The next changes, if need be after a new login: a standby's copy may outlast any token."""
     request = encode(ChangesRequest(start_revision))
     ask = partial(connection.stream, SERVICE + b"Changes", request, ANSWER_S)

@@ -9,8 +9,9 @@ import threading
 import time
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from kvclient.base_client import BaseClient
 from kvclient.coordination import forks, renewal
 from kvclient.coordination.clocks import lease_time_s
 from kvclient.coordination.exits import at_end, sure
@@ -19,9 +20,6 @@ from kvclient.coordination.renewal import Renewal
 from kvclient.methods.calls import take_steps
 from kvclient.methods.leases import begin_kept, choose_lease_id, end_kept, renew_kept
 from kvclient.methods.limited import LimitedCalls
-
-if TYPE_CHECKING:
-    from kvclient.client import Client
 
 RETRY_S: Final = renewal.RETRY_S
 """The released name."""
@@ -42,7 +40,7 @@ class KeptLease:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         ttl_s: int,
         *,
         until_s: float | None = None,
@@ -111,7 +109,7 @@ class KeptLease:
     def _revoke(self, limit_s: float = math.inf) -> None:
         """Without a word: its time runs out if no member answers."""
         self._is_revoked = True
-        with contextlib.suppress(Exception), self._client as client:
+        with contextlib.suppress(Exception), contextlib.closing(self._client) as client:
             calls = LimitedCalls(client, time.monotonic() + limit_s)
             take_steps(calls, end_kept(self.lease_id))
 

@@ -8,11 +8,11 @@ import time
 from typing import TYPE_CHECKING
 
 from etcdwire.protobuf import Message
+from kvclient.base_client import BaseClient
 from kvclient.methods.calls import AsyncCalls, Calls, Question, R, ask, ask_awaited, call_limit_s
 
 if TYPE_CHECKING:
-    from kvclient.async_client import AsyncClient
-    from kvclient.client import Client
+    from kvclient.async_base_client import AsyncBaseClient
 
 
 class LimitedCalls(Calls):
@@ -21,7 +21,7 @@ class LimitedCalls(Calls):
     The client's own time limit stays as it is: other threads may use it.
     """
 
-    def __init__(self, client: Client, until_s: float | None) -> None:
+    def __init__(self, client: BaseClient, until_s: float | None) -> None:
         self._client = client
         self._until_s = until_s
 
@@ -52,7 +52,7 @@ class LimitedCalls(Calls):
 class AsyncLimitedCalls(AsyncCalls):
     """The same for asyncio, by the event loop's clock."""
 
-    def __init__(self, client: AsyncClient, until_s: float) -> None:
+    def __init__(self, client: AsyncBaseClient, until_s: float) -> None:
         self._client = client
         self._until_s = until_s
 

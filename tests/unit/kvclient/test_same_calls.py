@@ -68,7 +68,7 @@ def test_every_name_of_the_root_is_there() -> None:
 
 
 def test_a_program_that_blocks_does_not_load_asyncio() -> None:
-    text = "import sys, kvclient; print('asyncio' in sys.modules)"
+    text = "import sys, kvclient; kvclient.Client(); print('asyncio' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", text], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "False"
 
