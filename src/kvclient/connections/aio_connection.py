@@ -14,7 +14,12 @@ from typing import Any, cast
 from etcdwire.http import grpc
 from etcdwire.http.frames import ConnectionProtocolError
 from etcdwire.http.http2_client import STREAM_ID_MAX, ClientSession, ClientStream
-from kvclient.connections.connection import PING_AFTER_S, PING_TIMEOUT_S, READ_FIRST_S
+from kvclient.connections.connection import (
+    PING_AFTER_S,
+    PING_TIMEOUT_S,
+    READ_FIRST_S,
+    lost_connection,
+)
 from kvclient.connections.endpoints import (
     Address,
     ask_places,
@@ -495,20 +500,13 @@ class AsyncConnection(asyncio.Protocol):
         """Tell all calls."""
         self._transport = None  # with TLS it must not be closed again
         self._has_ended.set()
-        is_permanent = False
-        if isinstance(error, ssl.SSLError):
-            text = describe_tls_problem(error)
-            is_permanent = is_permanent_tls_problem(error)
-        elif error is not None:
-            text = f"connection lost: {error}"
-        elif self._was_answered:
+        if error is not None:
+            self._break(lost_connection(error, self.endpoint, was_answered=self._was_answered))
+            return
+        text = "the server hung up without an answer: TLS or not, certificate, port?"
+        if self._was_answered:
             text = "connection closed by server"
-        else:
-            text = "the server hung up without an answer: TLS or not, certificate, port?"
-        is_ambiguous = self._was_answered or not is_permanent  # see ``Connection._lost``
-        self._break(
-            Unavailable(text, self.endpoint, is_ambiguous=is_ambiguous, is_permanent=is_permanent)
-        )
+        self._break(Unavailable(text, self.endpoint, is_ambiguous=True))
 
     def _look_for_silence(self) -> None:
         """Ping a silent server while calls without a time limit are in flight."""

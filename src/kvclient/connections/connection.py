@@ -54,6 +54,15 @@ SILENCE_MAX_MS: Final = (1 << 31) - 1
 """What the system can be asked to wait."""
 
 
+def lost_connection(error: Exception, endpoint: str, *, was_answered: bool) -> Unavailable:
+    """The connection broke under a call: usually what was sent may have been carried out."""
+    text, is_permanent = f"connection lost: {error}", False
+    if isinstance(error, ssl.SSLError):
+        text, is_permanent = describe_tls_problem(error), is_permanent_tls_problem(error)
+    is_ambiguous = was_answered or not is_permanent  # who refuses our certificate reads no request
+    return Unavailable(text, endpoint, is_ambiguous=is_ambiguous, is_permanent=is_permanent)
+
+
 class Connection:
     """Calls to one endpoint, one after the other."""
 
@@ -459,18 +468,8 @@ class Connection:
         return Unavailable(text, self.endpoint, is_ambiguous=True)
 
     def _lost(self, error: OSError) -> Unavailable:
-        """The connection broke under a call: usually what was sent may have been carried out."""
         self.close()
-        text = f"connection lost: {error}"
-        is_permanent = False
-        if isinstance(error, ssl.SSLError):
-            text = describe_tls_problem(error)
-            is_permanent = is_permanent_tls_problem(error)
-        # Who refuses our certificate looks at no request.
-        is_ambiguous = self._was_answered or not is_permanent
-        return Unavailable(
-            text, self.endpoint, is_ambiguous=is_ambiguous, is_permanent=is_permanent
-        )
+        return lost_connection(error, self.endpoint, was_answered=self._was_answered)
 
     def _describe_end(self) -> str:
         """Servers that refuse a client's certificate, or want TLS, often just hang up."""
