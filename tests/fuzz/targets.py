@@ -248,7 +248,7 @@ def _http1(raw: bytes) -> None:
             raise
 
     wire: Any = _Wire()
-    codec = Http1Codec(wire, member.limits, plane)
+    codec = Http1Codec(wire, member.limits.max_request_bytes, plane)
     for at in range(0, len(raw), 113):
         codec.receive(raw[at : at + 113])
     codec.take_output()

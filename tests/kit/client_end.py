@@ -81,7 +81,9 @@ class ClientEnd(asyncio.Transport):
                 calls = Http2Calls(connection, cast(Any, host), plane, grpc=True)
                 return Http2Codec(connection, calls)
             return Http1Codec(
-                connection, host.limits, lambda _, reply: reply.respond(200, (), b"")
+                connection,
+                host.limits.max_request_bytes,
+                lambda _, reply: reply.respond(200, (), b""),
             )
 
         self.connection = Connection(Connections(loop, make, Guard(), policy))

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, TIMEOUT, ApiError, Code
+from etcdwire.messages import ResponseHeader
 from etcdwire.protobuf import DecodeError
 from raftkv.api.admission import NORMAL, Verdict, Write, judge
 from raftkv.api.host import Host
@@ -187,6 +188,12 @@ class AlteredCall:
     def fail(self, error: ApiError) -> None:
         """Answer with an error."""
         self._call.fail(error)
+
+
+def make_header(host: Host, revision: int | None = None) -> ResponseHeader:
+    """Return a response's header, by default with the store's revision."""
+    revision = host.machine.kv.revision if revision is None else revision
+    return ResponseHeader(host.cluster_id, host.member_id, revision, host.term)
 
 
 def undecodable(error: DecodeError) -> ApiError:

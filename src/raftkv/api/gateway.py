@@ -90,17 +90,14 @@ def _serve_socket(host: Host, request: HttpRequest, accept: AcceptSocket) -> Non
         feed.on_piece = take
 
 
-def error_body(error: ApiError) -> dict[str, Any]:
-    """An error as newer etcd writes it, with the field ``error`` that clients of etcd 3.4 read."""
-    return {"error": error.message, "message": error.message, "code": int(error.code)}
-
-
 def _nothing() -> None:
     """It does not matter any more that the caller went away."""
 
 
 def _respond_error(reply: HttpReply, error: ApiError) -> None:
-    reply.respond(HTTP_STATUS[error.code], (JSON,), _compact(error_body(error)))
+    """Answer as newer etcd does, with the field ``error`` that clients of etcd 3.4 read."""
+    body = {"error": error.message, "message": error.message, "code": int(error.code)}
+    reply.respond(HTTP_STATUS[error.code], (JSON,), _compact(body))
 
 
 class _Counted:
@@ -177,11 +174,12 @@ class _JsonCall(_Counted):
 class _JsonRange:
     """A RangeResponse in pieces, each of them whole fields, as one JSON document."""
 
-    __slots__ = ("_count_end", "_has_keys", "_reply")
+    __slots__ = ("_count_end", "_has_keys", "_reply", "pending_bytes")
 
     def __init__(self, reply: HttpReply, count_end: Callable[[Code], None]) -> None:
         self._count_end = count_end
         self._reply = reply
+        self.pending_bytes = reply.pending_bytes
         self._has_keys = False
         reply.start(200, (JSON,))
 
@@ -189,10 +187,6 @@ class _JsonRange:
     def is_open(self) -> bool:
         """Whether the client still listens."""
         return self._reply.is_open
-
-    def pending_bytes(self) -> int:
-        """Bytes not yet taken by the network."""
-        return self._reply.pending_bytes()
 
     def send(self, piece: bytes) -> None:
         """The header, some of the keys, or what follows them."""
@@ -237,6 +231,7 @@ class _JsonStream(_Counted):
         super().__init__(outcome)
         self._reply = reply
         self._response = response
+        self.pending_bytes = reply.pending_bytes
         self._has_started = False
 
     @property
@@ -260,10 +255,6 @@ class _JsonStream(_Counted):
         """Send several."""
         for body in bodies:
             self.send(body)
-
-    def pending_bytes(self) -> int:
-        """Bytes not yet taken by the network."""
-        return self._reply.pending_bytes()
 
     def finish(self, error: ApiError | None = None) -> None:
         """End the answer. An error before the first message sets the HTTP status too."""

@@ -255,9 +255,7 @@ class Host(Protocol):
     def following_progress(self) -> FollowingProgress | None:
         """What this member knows of the primary; None when it does not read it."""
 
-    def switch_over(
-        self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool = False
-    ) -> None:
+    def switch_over(self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool) -> None:
         """Let this standby take over from its primary, without a loss.
 
         ``done`` gets the seconds in which neither took writes, in a rehearsal those to expect.

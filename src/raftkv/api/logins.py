@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError, Code
 from raftkv.api.host import Host
 from raftkv.api.waiters import OnResult, as_error
 from raftkv.replica.codecs.commands import encode_login
+
+if TYPE_CHECKING:  # it loads ``cryptography``, which most members do not need
+    from raftkv.auth.jwt import JwtTokens
 
 NO_PRIVATE_KEY: Final = ApiError(
     Code.UNKNOWN,
@@ -38,20 +41,6 @@ class SimpleLogins:
         self._host.propose(command, OnResult(answer, as_error(answer)))
 
 
-class Signer(Protocol):
-    """``auth.jwt.JwtTokens`` as far as it matters here; loaded only when it is used."""
-
-    @property
-    def can_sign(self) -> bool:
-        """Whether there is a private key."""
-
-    def sign(self, username: str, revision: int, credential: str, now_s: float) -> str:
-        """A new token."""
-
-    def verify(self, token: str, now_s: float) -> tuple[str, int, str] | None:
-        """(user, auth revision at login, credential) of a valid token."""
-
-
 class JwtLogins:
     """``--auth-token jwt``: signed by one member, verified by any.
 
@@ -62,7 +51,7 @@ class JwtLogins:
     in use. So a token also names the password.
     """
 
-    def __init__(self, host: Host, signer: Signer, now_s: Callable[[], float]) -> None:
+    def __init__(self, host: Host, signer: JwtTokens, now_s: Callable[[], float]) -> None:
         self._host = host
         self._signer = signer
         self._now_s = now_s

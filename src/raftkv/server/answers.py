@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
 from itertools import starmap
 from operator import methodcaller
 from typing import Any, Final, TypeVar, cast
@@ -16,13 +15,14 @@ from typing import Any, Final, TypeVar, cast
 from etcdwire.errors import COMPACTED, internal_error
 from raftkv.api.host import Listener
 from raftkv.api.v3.watch import WatchStream
-from raftkv.api.waiters import ReadyWaiter, ResultWaiter
+from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 from raftkv.watch.history_v2 import EventWaiter
 from raftkv.watch.hub import Delivery, Watcher
 
 _LOG: Final = logging.getLogger("raftkv.answers")
+_READY: Final = methodcaller("ready")
 L = TypeVar("L", bound=Listener)
 
 
@@ -42,12 +42,12 @@ def notify_answered(answers: Iterable[tuple[object, object]]) -> None:
 
 def notify_ready(waiters: Iterable[object]) -> None:
     """What each of them waits for is there."""
-    _tell(map(_ready, cast("Iterable[ReadyWaiter]", waiters)))
+    _tell(map(_READY, waiters))
 
 
 def notify_rejected(rejection: Rejected) -> None:
     """There is no result for its waiters."""
-    _tell(map(partial(_rejected, rejection), cast("Iterable[ReadyWaiter]", rejection.waiters)))
+    _tell(map(methodcaller("rejected", rejection), rejection.waiters))
 
 
 def notify_watchers(deliveries: Iterable[Delivery]) -> None:
@@ -89,16 +89,8 @@ def _end(listener: Listener, error: Exception) -> None:
     listener.leave(internal_error(error))
 
 
-def _rejected(rejection: Rejected, waiter: ReadyWaiter) -> None:
-    waiter.rejected(rejection)
-
-
 def _applied(waiter: ResultWaiter, result: object) -> None:
     waiter.applied(result)
-
-
-def _ready(waiter: ReadyWaiter) -> None:
-    waiter.ready()
 
 
 def _tell(calls: Iterator[None]) -> None:

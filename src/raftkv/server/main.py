@@ -123,14 +123,16 @@ def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> i
 class _Daemon:
     """One run of the daemon."""
 
+    # ``_serve`` sets these before any callback or signal handler can need them.
+    _loop: asyncio.AbstractEventLoop
+    _member: LocalMember
+    _peers: PeerConnections
+
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._member: LocalMember | None = None
         self._groups: list[Connections] = []
         self._listeners: list[Listener] = []
-        self._peers: PeerConnections | None = None
-        self._stopped: asyncio.Event | None = None
+        self._stopped = asyncio.Event()
         self._is_stopping = False
         self._audit_log: AuditLog | None = None
         self._workers: Workers | None = None
@@ -196,7 +198,6 @@ class _Daemon:
         known: Sequence[Member],
     ) -> Recorder:
         self._loop = loop
-        self._stopped = asyncio.Event()
         member = LocalMember(self._config, opened, loop, contexts.dial, known, self._stop_now)
         self._member = member
         member.on_first_leader = self._started
@@ -208,7 +209,7 @@ class _Daemon:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop_gracefully)
         planes = self._client_planes(member)
-        factories = self._factories(loop, member, contexts, planes)
+        factories = self._factories(contexts, planes)
         self._listeners = [
             Listener(
                 one,
@@ -218,8 +219,7 @@ class _Daemon:
             for one in bound
         ]
         if self._config.workers_count:
-            self._start_workers(loop, member, planes)
-        assert self._peers is not None
+            self._start_workers(planes)
         self._peers.use(contexts.peer_guard, contexts.members)
         self._contexts = contexts
         if opened.member_id not in member.membership.members:
@@ -248,7 +248,6 @@ class _Daemon:
 
     def _close_files(self, recorder: Recorder) -> None:
         """Only after the loop's last iteration, whose timers and requests may read the store."""
-        assert self._member is not None
         self._member.stop_writing()
         recorder.stop()
         if self._audit_log is not None:
@@ -266,7 +265,7 @@ class _Daemon:
 
     def _admit_clients(self) -> None:
         """This member has joined: it knows what its cluster holds."""
-        if not self._is_stopping and self._loop is not None:
+        if not self._is_stopping:
             self._opening = self._loop.create_task(self._open_to_clients())
 
     async def _open_to_clients(self) -> None:
@@ -282,13 +281,12 @@ class _Daemon:
         serve = partial(plain.handle, member)
         return Planes(origins.protect(serve, is_tls=False), origins.protect(serve, is_tls=True))
 
-    def _start_workers(
-        self, loop: asyncio.AbstractEventLoop, member: LocalMember, planes: Planes
-    ) -> None:
+    def _start_workers(self, planes: Planes) -> None:
         """Have other processes carry the client connections."""
+        member = self._member
         bound = [one.bound for one in self._client_listeners()]
         settings = make_settings(self._config, member, bound)
-        self._workers = workers = Workers(loop, member, member.outbox, planes, settings)
+        self._workers = workers = Workers(self._loop, member, member.outbox, planes, settings)
         for index, listener in enumerate(self._client_listeners()):
             listener.pass_on = partial(workers.hand_over, index)
         workers.start(self._config.workers_count)
@@ -297,24 +295,17 @@ class _Daemon:
         return [listener for listener in self._listeners if listener.plane == "client"]
 
     def _factories(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        member: LocalMember,
-        contexts: Contexts,
-        planes: Planes,
+        self, contexts: Contexts, planes: Planes
     ) -> dict[str, Callable[[], asyncio.Protocol]]:
         """What each plane makes of a new connection."""
-        guard = contexts.client_guard
+        member, guard = self._member, contexts.client_guard
         client, client_tls = (
-            self._group(loop, member, plane, guard, grpc=True)
-            for plane in (planes.plain, planes.secure)
+            self._group(plane, guard, grpc=True) for plane in (planes.plain, planes.secure)
         )
         for group in (client, client_tls):
             group.takes_common_names = self._config.client_tls.client_cert_auth
-        metrics = self._group(loop, member, partial(_metrics_plane, member), guard, grpc=False)
-        peer_plain = self._group(
-            loop, member, partial(plain.handle_peer_plane, member), _NO_GUARD, grpc=False
-        )
+        metrics = self._group(partial(_metrics_plane, member), guard, grpc=False)
+        peer_plain = self._group(partial(plain.handle_peer_plane, member), _NO_GUARD, grpc=False)
         peers = PeerConnections(member.peers, lambda: Connection(peer_plain))
         self._peers = peers
         return {
@@ -326,8 +317,6 @@ class _Daemon:
 
     def _use(self, contexts: Contexts) -> None:
         """Use certificate files that changed; clients that are still accepted stay connected."""
-        assert self._peers is not None
-        assert self._member is not None
         self._contexts = contexts
         self._member.peers.use_context(contexts.dial)
         self._peers.use(contexts.peer_guard, contexts.members)
@@ -339,27 +328,20 @@ class _Daemon:
         if self._workers is not None:
             self._workers.reload()
 
-    def _group(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        member: LocalMember,
-        plane: Plane,
-        guard: Guard,
-        *,
-        grpc: bool,
-    ) -> Connections:
+    def _group(self, plane: Plane, guard: Guard, *, grpc: bool) -> Connections:
+        member = self._member
+
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: FBT001 - see group
             if is_http2:
                 return Http2Codec(connection, Http2Calls(connection, member, plane, grpc=grpc))
-            return Http1Codec(connection, member.limits, plane)
+            return Http1Codec(connection, member.limits.max_request_bytes, plane)
 
-        group = Connections(loop, make, guard, self._config.client_policy, member.outbox)
+        group = Connections(self._loop, make, guard, self._config.client_policy, member.outbox)
         group.traffic = member.metrics
         self._groups.append(group)
         return group
 
     def _started(self) -> None:
-        assert self._member is not None
         notify_systemd("READY=1")
         notify_systemd(describe_serving(self._member.machine.standby))
 
@@ -367,7 +349,7 @@ class _Daemon:
 
     def _stop_gracefully(self) -> None:
         """SIGTERM: no new connections, leadership handed over, requests under way answered."""
-        if self._is_stopping or self._member is None:
+        if self._is_stopping:
             return
         self._is_stopping = True
         _LOG.info("stopping")
@@ -381,7 +363,6 @@ class _Daemon:
             self._drain()
 
     def _drain(self) -> None:
-        assert self._loop is not None
         for group in self._groups:
             group.drain()
         if self._workers is not None:
@@ -390,8 +371,6 @@ class _Daemon:
         self._wait_drained()
 
     def _wait_drained(self) -> None:
-        assert self._loop is not None
-        assert self._stopped is not None
         are_busy = any(group.open for group in self._groups)
         if self._workers is not None and self._workers.are_busy:
             are_busy = True
@@ -406,7 +385,7 @@ class _Daemon:
             _LOG.error("%s", reason)
             logging.shutdown()
             os._exit(exit_code)  # a disk thread may hang for ever: do not wait for it
-        if self._is_stopping or self._stopped is None or self._loop is None:
+        if self._is_stopping:
             return
         self._is_stopping = True
         _LOG.warning("stopping: %s", reason)

@@ -113,7 +113,8 @@ class LocalMember:
         self.peers = Peers(self, replica, store, known_peers, peer_context)
         self.peer_trouble, self.progress = self.peers.trouble, replica.progress
         self.chores = Chores(self)
-        self.following = make_standby(self)
+        self.following = following = make_standby(self)
+        self.following_progress, self.switch_over = following.report, following.switch_over
         self._tick_due, self._out_of_touch_at = 0.0, 0.0
         self.on_first_leader: Callable[[], None] = lambda: None
         self.readiness = Readiness(self)
@@ -204,16 +205,6 @@ class LocalMember:
             self._clock_note.keep(self._time.clock.find_lag())
 
     # --- api.host.Host ----------------------------------------------------------------------
-
-    def following_progress(self) -> host.FollowingProgress | None:
-        """See ``api.host.Host``."""
-        return self.following.report()
-
-    def switch_over(
-        self, done: Callable[[ApiError | float], None], *, is_rehearsal: bool = False
-    ) -> None:
-        """See ``api.host.Host``."""
-        self.following.switch_over(done, is_rehearsal=is_rehearsal)
 
     def new_lease_id(self) -> int:
         """See ``api.host.Host``."""

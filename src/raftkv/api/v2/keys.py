@@ -11,7 +11,7 @@ from typing import Final
 
 from etcdwire.errors import AUTH_OLD_REVISION, USER_EMPTY, ApiError
 from etcdwire.texts.forms import FormError, parse_form
-from etcdwire.texts.json_v2 import NodeTexts, encode_error
+from etcdwire.texts.json_v2 import encode_error
 from raftkv.api.admission import NORMAL, Verdict, Write, judge
 from raftkv.api.calls import UNREAD_BYTES_MAX
 from raftkv.api.host import Host
@@ -316,8 +316,7 @@ def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> 
     opened_at = tree.index
     head = _headers(host, opened_at)
     waiter = EventWaiter(None, p.path, p.recursive, p.stream, p.wait_index)
-    call = _WaitCall(reply, tree.texts, stream=p.stream)
-    waiter.call = call
+    waiter.call = call = _WaitCall(host, request, reply, p)
     try:
         found = (
             history.find(p.path, p.wait_index, tree.index, recursive=p.recursive)
@@ -328,11 +327,10 @@ def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> 
         _respond_error(host, reply, error, opened_at)
         return
     reply.start(200, head)
-    right = _WaitRight(host, request, reply, p)
-    host.watch_streams.add(right)
+    host.watch_streams.add(call)
 
     def closed() -> None:
-        host.watch_streams.discard(right)
+        host.watch_streams.discard(call)
         history.remove(waiter)
 
     reply.on_close(closed)
@@ -344,15 +342,16 @@ def _wait(host: Host, request: HttpRequest, reply: HttpReply, p: Parameters) -> 
     history.add(waiter)
 
 
-class _WaitRight:
-    """What a waiting client's answer rests on: it ends when the user loses the right to it."""
+class _WaitCall:
+    """A waiting client. Its answer ends when the user loses the right to it."""
 
-    __slots__ = ("_host", "_parameters", "_reply", "_request")
+    __slots__ = ("_host", "_parameters", "_reply", "_request", "_texts")
 
     def __init__(
         self, host: Host, request: HttpRequest, reply: HttpReply, parameters: Parameters
     ) -> None:
         self._parameters = parameters
+        self._texts = host.machine.tree.texts
         self._host = host
         self._request = request
         self._reply = reply
@@ -360,7 +359,16 @@ class _WaitRight:
     def leave(self, error: ApiError) -> None:
         """See ``host.Listener``; version 2 has no word for an error within an answer."""
         del error
-        self._reply.abort()
+        if self._reply.is_open:  # else the right to it was lost just now
+            self._reply.abort()
+
+    def deliver(self, event: EventV2) -> None:
+        """Send one event; the first is the last unless the client streams."""
+        if not self._reply.is_open:  # the right to it was lost just now
+            return
+        self._reply.send(self._texts.encode_event(event.action, event.node, event.previous))
+        if not self._parameters.stream or self._reply.pending_bytes() > UNREAD_BYTES_MAX:
+            self._reply.finish()
 
     def recheck(self) -> None:
         """See ``host.Recheckable``."""
@@ -384,31 +392,6 @@ class _WaitRight:
         request.v2_roles = tuple(state.roles_of(name)) if name in state.users else (GUEST,)
         is_known = pair is None or (was_checked and name in state.users)
         if not is_known or not _may(host, request, self._parameters):
-            self._reply.finish()
-
-
-class _WaitCall:
-    """A waiting client."""
-
-    __slots__ = ("_reply", "_stream", "_texts")
-
-    def __init__(self, reply: HttpReply, texts: NodeTexts, *, stream: bool) -> None:
-        self._reply = reply
-        self._texts = texts
-        self._stream = stream
-
-    def leave(self, error: ApiError) -> None:
-        """See ``host.Listener``; version 2 has no word for an error within an answer."""
-        del error
-        if self._reply.is_open:  # else the right to it was lost just now
-            self._reply.abort()
-
-    def deliver(self, event: EventV2) -> None:
-        """Send one event; the first is the last unless the client streams."""
-        if not self._reply.is_open:  # the right to it was lost just now
-            return
-        self._reply.send(self._texts.encode_event(event.action, event.node, event.previous))
-        if not self._stream or self._reply.pending_bytes() > UNREAD_BYTES_MAX:
             self._reply.finish()
 
 

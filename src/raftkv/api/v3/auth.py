@@ -7,12 +7,11 @@ from collections.abc import Callable
 from typing import Final
 
 from etcdwire import errors
-from etcdwire import messages as m
 from etcdwire import messages_auth as ma
 from etcdwire.errors import ApiError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import decode_request, encode
-from raftkv.api.calls import Call, when_current
+from raftkv.api.calls import Call, make_header, when_current
 from raftkv.api.host import Host
 from raftkv.api.v3.auth_changes import propose_change
 from raftkv.auth.passwords import hash_password
@@ -120,14 +119,10 @@ def _hash_then_propose(
 # --- reads: linearizable, as in etcd ---------------------------------------------------------
 
 
-def _header(host: Host) -> m.ResponseHeader:
-    return m.ResponseHeader(host.cluster_id, host.member_id, host.machine.kv.revision, host.term)
-
-
 def status(host: Host, call: Call, data: bytes) -> None:  # noqa: ARG001 - as all handlers
     """AuthStatus (of etcd 3.5)."""
     auth = host.machine.auth
-    call.ok(encode(ma.AuthStatusResponse(_header(host), auth.enabled, auth.revision)))
+    call.ok(encode(ma.AuthStatusResponse(make_header(host), auth.enabled, auth.revision)))
 
 
 def user_get(host: Host, call: Call, data: bytes) -> None:
@@ -139,12 +134,12 @@ def user_get(host: Host, call: Call, data: bytes) -> None:
     user = host.machine.auth.users.get(name)
     if user is None:
         raise errors.USER_NOT_FOUND.copy()
-    call.ok(encode(ma.AuthUserGetResponse(_header(host), user.roles)))
+    call.ok(encode(ma.AuthUserGetResponse(make_header(host), user.roles)))
 
 
 def user_list(host: Host, call: Call, data: bytes) -> None:  # noqa: ARG001 - as all handlers
     """UserList."""
-    call.ok(encode(ma.AuthUserListResponse(_header(host), sorted(host.machine.auth.users))))
+    call.ok(encode(ma.AuthUserListResponse(make_header(host), sorted(host.machine.auth.users))))
 
 
 def role_get(host: Host, call: Call, data: bytes) -> None:
@@ -162,12 +157,12 @@ def role_get(host: Host, call: Call, data: bytes) -> None:
     if role is None:
         raise errors.ROLE_NOT_FOUND.copy()
     permissions = [_EVERYTHING] if name == ROOT else role.keyPermission
-    call.ok(encode(ma.AuthRoleGetResponse(_header(host), permissions)))
+    call.ok(encode(ma.AuthRoleGetResponse(make_header(host), permissions)))
 
 
 def role_list(host: Host, call: Call, data: bytes) -> None:  # noqa: ARG001 - as all handlers
     """RoleList."""
-    call.ok(encode(ma.AuthRoleListResponse(_header(host), sorted(host.machine.auth.roles))))
+    call.ok(encode(ma.AuthRoleListResponse(make_header(host), sorted(host.machine.auth.roles))))
 
 
 # --- logins ---------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from etcdwire import errors
 from etcdwire import messages as m
 from etcdwire.protobuf import Message, decode_request, encode
-from raftkv.api.calls import Call, confirm_rights, read
+from raftkv.api.calls import Call, confirm_rights, make_header, read
 from raftkv.api.host import Host, list_reached
 from raftkv.api.waiters import OnReady, as_error
 from raftkv.member_ids import make_member_id, parse_peer_urls
@@ -48,7 +48,7 @@ def _wire_member(host: Host, member: Member) -> m.Member:
 
 def header(host: Host) -> m.ResponseHeader:
     """Etcd gives no revision with membership answers."""
-    return m.ResponseHeader(host.cluster_id, host.member_id, 0, host.term)
+    return make_header(host, revision=0)
 
 
 def member_list(host: Host, call: Call, data: bytes) -> None:
@@ -90,39 +90,21 @@ def member_add(
 
 def member_promote(host: Host, call: Call, data: bytes) -> None:
     """MemberPromote."""
-    request = decode_request(m.MemberPromoteRequest, data)
-    _change(
-        host,
-        call,
-        MembershipChangeKind.PROMOTE,
-        Member(MemberId(request.ID)),
-        lambda: m.MemberPromoteResponse(header(host), wire_members(host)),
-    )
+    member = Member(MemberId(decode_request(m.MemberPromoteRequest, data).ID))
+    _change(host, call, MembershipChangeKind.PROMOTE, member, m.MemberPromoteResponse)
 
 
 def member_remove(host: Host, call: Call, data: bytes) -> None:
     """MemberRemove."""
-    request = decode_request(m.MemberRemoveRequest, data)
-    _change(
-        host,
-        call,
-        MembershipChangeKind.REMOVE,
-        Member(MemberId(request.ID)),
-        lambda: m.MemberRemoveResponse(header(host), wire_members(host)),
-    )
+    member = Member(MemberId(decode_request(m.MemberRemoveRequest, data).ID))
+    _change(host, call, MembershipChangeKind.REMOVE, member, m.MemberRemoveResponse)
 
 
 def member_update(host: Host, call: Call, data: bytes) -> None:
     """MemberUpdate: new peer URLs."""
     request = decode_request(m.MemberUpdateRequest, data)
-    urls = check_urls(request.peerURLs)
-    _change(
-        host,
-        call,
-        MembershipChangeKind.UPDATE_PEER_URLS,
-        Member(MemberId(request.ID), peer_urls=urls),
-        lambda: m.MemberUpdateResponse(header(host), wire_members(host)),
-    )
+    member = Member(MemberId(request.ID), peer_urls=check_urls(request.peerURLs))
+    _change(host, call, MembershipChangeKind.UPDATE_PEER_URLS, member, m.MemberUpdateResponse)
 
 
 def _change(
@@ -130,12 +112,13 @@ def _change(
     call: Call,
     kind: MembershipChangeKind,
     member: Member,
-    response: Callable[[], Message],
+    response: Callable[[m.ResponseHeader, list[m.Member]], Message],
 ) -> None:
     def change() -> None:
         if kind is MembershipChangeKind.REMOVE:
             check_quorum_after_remove(host, member.member_id)
-        host.change_membership(MembershipChange(kind, member), _respond_when_done(call, response))
+        waiter = _respond_when_done(call, lambda: response(header(host), wire_members(host)))
+        host.change_membership(MembershipChange(kind, member), waiter)
 
     confirm_rights(host, call, change)
 

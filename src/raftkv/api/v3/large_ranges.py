@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.errors import TIMEOUT, ApiError, Code, RequestError
@@ -19,6 +19,7 @@ from etcdwire.protobuf import decode_request
 from raftkv.api import limits
 from raftkv.api.access import Caller, Level, admit
 from raftkv.api.calls import (
+    BodyWriter,
     Call,
     LongCall,
     OutStream,
@@ -71,7 +72,7 @@ class _Steps:
 
     def send(
         self,
-        sink: Sink,
+        sink: BodyWriter | OutStream,
         send: Callable[[bytes], None],
         finish: Callable[[], None],
         abort: Callable[[], None],
@@ -105,7 +106,7 @@ class _Sending:
 
     host: Host
     steps: _Steps
-    sink: Sink
+    sink: BodyWriter | OutStream
     send: Callable[[bytes], None]
     finish: Callable[[], None]
     abort: Callable[[], None]
@@ -132,17 +133,6 @@ class _Sending:
             return
         self.send(piece)
         self.host.turns.add(steps.client, self.step)
-
-
-class Sink(Protocol):
-    """Where an answer goes."""
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the client still listens."""
-
-    def pending_bytes(self) -> int:
-        """Bytes not yet taken."""
 
 
 def answer(host: Host, client: int, call: Call, request: RangeRequest) -> None:

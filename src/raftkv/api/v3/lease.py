@@ -17,6 +17,7 @@ from raftkv.api.calls import (
     StreamHandler,
     WriteWaiter,
     check_write,
+    make_header,
     propose,
     propose_as,
     when_current,
@@ -129,8 +130,7 @@ def time_to_live(host: Host, call: Call, data: bytes) -> None:
 
     def respond(result: object) -> None:
         assert isinstance(result, LeaseAnswer)
-        revision = host.machine.kv.revision
-        header = m.ResponseHeader(host.cluster_id, host.member_id, revision, host.term)
+        header = make_header(host)
         if not result.granted_s:  # the lease is gone
             call.ok(encode(m.LeaseTimeToLiveResponse(header, request.ID, -1)))
             return

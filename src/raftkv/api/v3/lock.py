@@ -26,6 +26,7 @@ from etcdwire.protobuf import decode, decode_request, encode
 from raftkv.api.access import Caller, identify, note_deleted
 from raftkv.api.calls import (
     UNREAD_BYTES_MAX,
+    AlteredCall,
     BodyWriter,
     Call,
     GatheredBody,
@@ -33,6 +34,7 @@ from raftkv.api.calls import (
     OutStream,
     StreamHandler,
     find_stale_refusal,
+    make_header,
     when_current,
 )
 from raftkv.api.host import Host
@@ -52,19 +54,10 @@ _MISSING_LEADER: Final = RequestError(Code.UNKNOWN, '"leader" field must be prov
 _UNREAD: Final = RequestError(Code.RESOURCE_EXHAUSTED, "election: too many answers were not read")
 
 
-class _Step:
+class _Step(AlteredCall):
     """A call made on behalf of another: its answer goes on, its error ends the whole."""
 
-    __slots__ = ("_outer", "_then")
-
-    def __init__(self, outer: Call, then: Callable[[bytes], None]) -> None:
-        self._outer = outer
-        self._then = then
-
-    @property
-    def identity(self) -> Identity | None:
-        """The caller."""
-        return self._outer.identity
+    __slots__ = ()
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """Never needed: steps do not wait."""
@@ -76,13 +69,9 @@ class _Step:
     def ok(self, body: bytes) -> None:
         """Go on."""
         try:
-            self._then(body)
+            self._answer(body)
         except ApiError as error:
-            self._outer.fail(error)
-
-    def fail(self, error: ApiError) -> None:
-        """End."""
-        self._outer.fail(error)
+            self.fail(error)
 
 
 def _first(host: Host, prefix: bytes, before: int = 0) -> m.KeyValue | None:
@@ -120,7 +109,7 @@ class _Candidacy:
         self._written_at = 0
         """The revision at which this call wrote the key; 0 if it only found it."""
         self.lease = lease
-        self.led_at = 0
+        self.led_at: int | None = None
         """If it led already with another value, the revision before the new one: etcd answers that."""
         self.key = b""
         self.revision = 0
@@ -351,17 +340,12 @@ class _Nobody:
         """The lease will end it."""
 
 
-def _header(host: Host, revision: int = 0) -> m.ResponseHeader:
-    revision = revision or host.machine.kv.revision
-    return m.ResponseHeader(host.cluster_id, host.member_id, revision, host.term)
-
-
 def lock(host: Host, call: Call, data: bytes) -> None:
     """Lock: answered when the lock is held, with a revision at which it is: clients fence with that."""
     request = decode_request(ml.LockRequest, data)
 
     def won(held: _Candidacy) -> None:
-        call.ok(encode(ml.LockResponse(_header(host), held.key)))
+        call.ok(encode(ml.LockResponse(make_header(host), held.key)))
 
     _Candidacy(host, call, request.name, request.lease, None, won).begin()
 
@@ -383,7 +367,7 @@ def campaign(host: Host, call: Call, data: bytes) -> None:
 
     def won(elected: _Candidacy) -> None:
         leader = ml.LeaderKey(request.name, elected.key, elected.revision, elected.lease)
-        call.ok(encode(ml.CampaignResponse(_header(host, elected.led_at), leader)))
+        call.ok(encode(ml.CampaignResponse(make_header(host, elected.led_at), leader)))
 
     _Candidacy(host, call, request.name, request.lease, request.value, won).begin()
 
@@ -442,7 +426,7 @@ def leader(host: Host, call: Call, data: bytes) -> None:
     found = _first(host, prefix)
     if found is None:
         raise _NO_LEADER.copy()
-    call.ok(encode(ml.LeaderResponse(_header(host), found)))
+    call.ok(encode(ml.LeaderResponse(make_header(host), found)))
 
 
 class Observation(StreamHandler):
@@ -514,7 +498,7 @@ class Observation(StreamHandler):
     def _show(self, found: m.KeyValue) -> None:
         if found.mod_revision != self._shown.mod_revision and self._stream.is_open:
             self._shown = found
-            self._stream.send(encode(ml.LeaderResponse(_header(self._host), found)))
+            self._stream.send(encode(ml.LeaderResponse(make_header(self._host), found)))
             if self._stream.pending_bytes() > UNREAD_BYTES_MAX:
                 self._stream.finish(_UNREAD)
 

@@ -16,6 +16,7 @@ from raftkv.api.calls import (
     LongCall,
     confirm_rights,
     is_unidentified,
+    make_header,
     note_done,
     propose,
     read,
@@ -34,14 +35,10 @@ _OLDER: Final = [_MAJOR, _MINOR - 1]
 """The only version that etcd goes back to."""
 
 
-def _header(host: Host) -> m.ResponseHeader:
-    return m.ResponseHeader(host.cluster_id, host.member_id, host.machine.kv.revision, host.term)
-
-
 def status(host: Host, call: Call, data: bytes) -> None:
     """Status of this member."""
     decode_request(m.StatusRequest, data)
-    header = _header(host)
+    header = make_header(host)
     problems = [] if host.leader_id != NO_MEMBER else ["etcdserver: no leader"]
     problems += [
         f"memberID:{member} alarm:{AlarmType.name_of(kind)} "
@@ -94,14 +91,14 @@ def alarm(host: Host, call: Call, data: bytes) -> None:
     if not is_raised and request.action != m.AlarmAction.DEACTIVATE:
         raise errors.UNKNOWN_ALARM_ACTION.copy()
     if is_raised and request.alarm == AlarmType.NONE:
-        call.ok(encode(m.AlarmResponse(_header(host))))  # as in etcd
+        call.ok(encode(m.AlarmResponse(make_header(host))))  # as in etcd
         return
     command = encode_alarm(CommandKind.ALARM, request.memberID, request.alarm, is_raised=is_raised)
     changed = [m.AlarmMember(request.memberID, request.alarm)]
 
     def answer(body: bytes) -> None:
         """Tell of the alarm, if there is or was one."""
-        call.ok(encode(m.AlarmResponse(_header(host), changed if is_concerned(body) else [])))
+        call.ok(encode(m.AlarmResponse(make_header(host), changed if is_concerned(body) else [])))
 
     propose(host, AlteredCall(call, answer), command)
 
@@ -118,7 +115,7 @@ def _list_alarms(host: Host, call: Call, request: m.AlarmRequest) -> None:
             for member, kind in sorted(host.machine.alarms.active)
             if request.alarm in (AlarmType.NONE, kind)
         ]
-        call.ok(encode(m.AlarmResponse(_header(host), found)))
+        call.ok(encode(m.AlarmResponse(make_header(host), found)))
 
     read(host, call, answer)
 
@@ -140,7 +137,7 @@ def _hash_slice(host: Host, call: LongCall, data: bytes, work: KeyValueHash) -> 
         if not work.is_of(host.machine.kv):  # a snapshot took its place
             hash_kv(host, call.end(), data)
         elif work.step():
-            header = _header(host)
+            header = make_header(host)
             # etcd says -1 before the first compaction
             compacted = work.compact_revision or -1
             ended = call.end()
@@ -161,7 +158,7 @@ def hash_backend(host: Host, call: Call, data: bytes) -> None:
 
     def answer(value: int) -> None:
         # Of no rows it is 0, which clients take for a hash that is missing.
-        call.ok(encode(m.HashResponse(_header(host), value or 1)))
+        call.ok(encode(m.HashResponse(make_header(host), value or 1)))
 
     host.hash_backend(answer)
 
@@ -192,7 +189,7 @@ def downgrade(host: Host, call: Call, data: bytes) -> None:
         if [int(part) for part in request.version.split(".")][:2] != _OLDER:
             raise errors.INVALID_DOWNGRADE_VERSION.copy()
         raise errors.NO_DOWNGRADE.copy()
-    call.ok(encode(m.DowngradeResponse(_header(host), CLUSTER_VERSION)))
+    call.ok(encode(m.DowngradeResponse(make_header(host), CLUSTER_VERSION)))
 
 
 def move_leader(host: Host, call: Call, data: bytes) -> None:
@@ -204,6 +201,6 @@ def move_leader(host: Host, call: Call, data: bytes) -> None:
         raise errors.BAD_LEADER_TRANSFEREE.copy()
     target = MemberId(request.targetID)
     moved = OnReady(
-        lambda: call.ok(encode(m.MoveLeaderResponse(_header(host)))), as_error(call.fail)
+        lambda: call.ok(encode(m.MoveLeaderResponse(make_header(host)))), as_error(call.fail)
     )
     confirm_rights(host, call, partial(host.transfer_leadership, target, moved))

@@ -19,7 +19,7 @@ from etcdwire.errors import PERMISSION_DENIED, ApiError, Code
 from etcdwire.protobuf import encode
 from raftkv.api import limits
 from raftkv.api.access import Caller, identify
-from raftkv.api.calls import OutStream, StreamHandler
+from raftkv.api.calls import OutStream, StreamHandler, make_header
 from raftkv.api.host import Host, SnapshotSource
 from raftkv.api.versions import STORAGE_VERSION
 from raftkv.auth.state import ROOT
@@ -148,5 +148,5 @@ class SnapshotStream(StreamHandler):
         self._host.call_later(0, lambda: self._pump(source, left_bytes))
 
     def _send(self, chunk: bytes, left_bytes: int) -> None:
-        header = m.ResponseHeader(self._host.cluster_id, self._host.member_id, 0, self._host.term)
+        header = make_header(self._host, revision=0)
         self._stream.send(encode(m.SnapshotResponse(header, left_bytes, chunk, STORAGE_VERSION)))

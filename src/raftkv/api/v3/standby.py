@@ -21,7 +21,7 @@ from etcdwire.errors import (
     Code,
     RequestError,
 )
-from etcdwire.messages import KeyValue, ResponseHeader
+from etcdwire.messages import KeyValue
 from etcdwire.own_services.standby import (
     LEADER_ONLY,
     ChangesRequest,
@@ -45,7 +45,14 @@ from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api import limits
 from raftkv.api.access import GuardedCall
 from raftkv.api.admission import Mode
-from raftkv.api.calls import AlteredCall, Call, confirm_rights, is_unidentified, propose
+from raftkv.api.calls import (
+    AlteredCall,
+    Call,
+    confirm_rights,
+    is_unidentified,
+    make_header,
+    propose,
+)
 from raftkv.api.host import Host
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import (
@@ -83,10 +90,6 @@ STOP_LEFT: Final = "the alarm CORRUPT is left from when a standby took over from
 DISK_FULL: Final = "the disk of {} is full: free space there"
 
 
-def _header(host: Host) -> ResponseHeader:
-    return ResponseHeader(host.cluster_id, host.member_id, host.machine.kv.revision, host.term)
-
-
 def _propose(host: Host, call: Call, command: StandbyCommand) -> None:
     """Replicate a command, once all members understand it."""
     if host.membership.level < STANDBYS:
@@ -121,7 +124,7 @@ def status(host: Host, call: Call, data: bytes) -> None:
         host.expect_standby()
     state, progress = host.standby, host.following_progress()
     answer = StandbyStatusResponse(
-        _header(host),
+        make_header(host),
         Phase(state.phase).name.lower().replace("_", "-"),
         state.other,
         state.promoted_at,
@@ -174,7 +177,7 @@ def _send_changes(host: Host, call: Call, start_revision: int) -> None:
     size = sum(map(len, pieces))
     state = machine.standby
     is_settled = state.phase in (Phase.PRIMARY, Phase.FOLLOWING)  # else the number is no copy's
-    answer = ChangesResponse(_header(host), copy_number=state.number + 1 if is_settled else 0)
+    answer = ChangesResponse(make_header(host), copy_number=state.number + 1 if is_settled else 0)
     head = encode(answer) + b"\x12" + encode_varint(size)
     writer = call.begin(len(head) + size)
     if writer is not None:  # else the call is repeated
@@ -206,7 +209,7 @@ def grants(host: Host, call: Call, data: bytes) -> None:
         return
     found = map(machine.lessor.leases.get, asked)
     seconds = [lease.granted_s if lease is not None else 0 for lease in found]
-    call.ok(encode(GrantsResponse(_header(host), seconds)))
+    call.ok(encode(GrantsResponse(make_header(host), seconds)))
 
 
 def users(host: Host, call: Call, data: bytes) -> None:
@@ -215,7 +218,7 @@ def users(host: Host, call: Call, data: bytes) -> None:
     if (refusal := host.machine.kv.refusal) is not None:  # a standby that is being filled
         raise refusal.copy()
     rows = [KeyValue(key, value=row) for key, row in host.machine.auth.rows()]
-    call.ok(encode(UsersResponse(_header(host), rows)))
+    call.ok(encode(UsersResponse(make_header(host), rows)))
 
 
 def _switch_over(
@@ -239,7 +242,7 @@ def promote(host: Host, call: Call, data: bytes) -> None:
     def answer(pause_s: float) -> None:
         revision = 0 if request.dry_run else host.machine.standby.promoted_at
         pause_us = int(pause_s * 1e6)
-        call.ok(encode(PromoteResponse(_header(host), revision, pause_us, request.dry_run)))
+        call.ok(encode(PromoteResponse(make_header(host), revision, pause_us, request.dry_run)))
 
     if not request.force:
         _switch_over(host, call, answer, dry_run=request.dry_run)
@@ -258,7 +261,7 @@ def rehearse(host: Host, call: Call, data: bytes) -> None:
         auth, progress = host.machine.auth, host.following_progress()
         behind = max(progress.source_revision - host.machine.kv.revision, 0) if progress else 0
         found = int(pause_s * 1e6), behind, len(auth.users), auth.enabled
-        call.ok(encode(RehearseResponse(_header(host), *found)))
+        call.ok(encode(RehearseResponse(make_header(host), *found)))
 
     _switch_over(host, call, answer, dry_run=True)
 
@@ -285,7 +288,7 @@ def hand_over(host: Host, call: Call, data: bytes) -> None:
             refused = AlteredCall(call, lambda _: call.fail(LEASE_ENDING.copy()))
             _propose(host, refused, StandbyCommand(StandbyOp.GO_ON, state.number))
             return
-        call.ok(encode(HandOverResponse(_header(host), revision, state.number)))
+        call.ok(encode(HandOverResponse(make_header(host), revision, state.number)))
 
     command = StandbyCommand(
         StandbyOp.HAND_OVER, other=request.successor, source_id=request.successor_id
@@ -298,5 +301,5 @@ def retire(host: Host, call: Call, data: bytes) -> None:
     request = decode_request(RetireRequest, data)
     op = StandbyOp.GO_ON if request.go_on else StandbyOp.RETIRE
     command = StandbyCommand(op, request.number, is_forced=not request.number)
-    done = AlteredCall(call, lambda _: call.ok(encode(RetireResponse(_header(host)))))
+    done = AlteredCall(call, lambda _: call.ok(encode(RetireResponse(make_header(host)))))
     _propose(host, done, command)

@@ -15,7 +15,7 @@ from etcdwire.own_services.usage import REQUESTS_PATH, RequestsRequest, UsageReq
 from etcdwire.protobuf import decode_request, encode
 from raftkv.api.audit.calls import is_logged
 from raftkv.api.audit.lines import AuditedRequest, EndedPut, request_of_put
-from raftkv.api.calls import Call, LongCall, is_unidentified
+from raftkv.api.calls import Call, LongCall, is_unidentified, make_header
 from raftkv.api.host import AuditFound, Host
 from raftkv.api.measures.request_counts import RequestCounts
 from raftkv.auth import policy
@@ -73,9 +73,7 @@ def samples(host: Host, call: Call, data: bytes) -> None:
         return kept.read(asked.after_ms, asked.until_ms, SAMPLES_MAX) if kept is not None else []
 
     def answer(found: list[MemberSample]) -> None:
-        header = m.ResponseHeader(
-            host.cluster_id, host.member_id, host.machine.kv.revision, host.term
-        )
+        header = make_header(host)
         now_ms = int(time.time() * 1000)
         call.ok(encode(SamplesResponse(header, host.name, found, now_ms, is_new)))
 
@@ -101,9 +99,7 @@ def audit_log(host: Host, call: Call, data: bytes) -> None:
         if isinstance(found, str):
             call.fail(RequestError(Code.ABORTED, found))
             return
-        header = m.ResponseHeader(
-            host.cluster_id, host.member_id, host.machine.kv.revision, host.term
-        )
+        header = make_header(host)
         lines = found.lines[-asked.limit :] if asked.limit > 0 else found.lines
         piece = AuditResponse(header, host.name, lines, found.next_file_id, found.next_offset)
         piece.damaged, piece.dropped = found.damaged, found.dropped
@@ -119,9 +115,7 @@ def times(host: Host, call: Call, data: bytes) -> None:
     kept = host.samples
 
     def answer(slots: bytes) -> None:
-        header = m.ResponseHeader(
-            host.cluster_id, host.member_id, host.machine.kv.revision, host.term
-        )
+        header = make_header(host)
         call.ok(encode(TimesResponse(header, host.name, slots)))
 
     read = kept.read_times_later() if kept is not None else bytes
@@ -134,9 +128,7 @@ def requests(host: Host, call: Call, data: bytes) -> None:
     watch = host.audit if isinstance(host.audit, _RequestWatch) else _RequestWatch(host)
     watch.asked_s = time.monotonic()
     answer = watch.counts.describe(time.time())
-    answer.header = m.ResponseHeader(
-        host.cluster_id, host.member_id, host.machine.kv.revision, host.term
-    )
+    answer.header = make_header(host)
     call.ok(encode(answer))
 
 
@@ -174,9 +166,7 @@ class _Counting:
         if host.machine.kv is not store.current:  # a snapshot took its place
             self._call.fail(TIMEOUT)
         elif self._count.step():
-            header = m.ResponseHeader(
-                host.cluster_id, host.member_id, host.machine.kv.revision, host.term
-            )
+            header = make_header(host)
             groups = list(self._count.groups.values())
             call = self._call.end()
             if is_unidentified(host, call):

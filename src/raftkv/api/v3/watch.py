@@ -37,6 +37,7 @@ from raftkv.api.calls import (
     StreamHandler,
     find_stale_refusal,
     has_confirmed_history,
+    make_header,
     when_current,
 )
 from raftkv.api.host import Host
@@ -268,7 +269,7 @@ class WatchStream(StreamHandler):
                 and watch_id not in self._served
                 and self._is_up_to_date(watcher)
             ):
-                self._send(m.WatchResponse(self._header(), watch_id))
+                self._send(m.WatchResponse(make_header(self._host), watch_id))
         self._served.clear()
 
     def _is_up_to_date(self, watcher: Watcher) -> bool:
@@ -303,7 +304,9 @@ class WatchStream(StreamHandler):
                 self._drop(watcher)
                 reason = PERMISSION_DENIED.go_text
                 self._send(
-                    m.WatchResponse(self._header(), watch_id, canceled=True, cancel_reason=reason)
+                    m.WatchResponse(
+                        make_header(self._host), watch_id, canceled=True, cancel_reason=reason
+                    )
                 )
 
     def _drop(self, watcher: Watcher) -> None:
@@ -315,7 +318,11 @@ class WatchStream(StreamHandler):
     def _refuse(self, watch_id: int, reason: str) -> None:
         self._send(
             m.WatchResponse(
-                self._header(), watch_id, created=True, canceled=True, cancel_reason=reason
+                make_header(self._host),
+                watch_id,
+                created=True,
+                canceled=True,
+                cancel_reason=reason,
             ),
         )
 
@@ -331,13 +338,7 @@ class WatchStream(StreamHandler):
         if self._host.machine.hub.has_deliveries:
             self._host.call_later(0, self._progress)
         elif self._watchers and all(map(self._is_up_to_date, self._watchers.values())):
-            self._send(m.WatchResponse(self._header(), -1))
-
-    def _header(self) -> m.ResponseHeader:
-        host = self._host
-        return m.ResponseHeader(
-            host.cluster_id, host.member_id, host.machine.kv.revision, host.term
-        )
+            self._send(m.WatchResponse(make_header(self._host), -1))
 
     def _confirm(self, watch_id: int, flag: bytes) -> None:
         """Say that a watch was created or canceled; encoding by the tables takes as long as that."""
@@ -478,7 +479,10 @@ class WatchStream(StreamHandler):
             self._drop(watcher)
             self._send(
                 m.WatchResponse(
-                    self._header(), watcher.watch_id, canceled=True, compact_revision=compacted
+                    make_header(self._host),
+                    watcher.watch_id,
+                    canceled=True,
+                    compact_revision=compacted,
                 )
             )
 

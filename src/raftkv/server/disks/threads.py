@@ -8,7 +8,6 @@ reached the disk is unknown then, and only a restart can tell.
 
 from __future__ import annotations
 
-import logging
 import os
 import threading
 import time
@@ -42,7 +41,6 @@ from raftkv.store.v2.tree import EventV2
 from raftkv.values import Index
 from raftkv.watch.history_v2 import encode_rows, list_unused
 
-_LOG: Final = logging.getLogger("raftkv.disk")
 COPY_PAUSE_MIN_S: Final = 0.001
 BACKLOG_BYTES: Final = 64 << 20
 """Memory of rows that wait. Above it the loop of a large store pauses; above twice as much, writes wait."""

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
-from typing import Final, Protocol
+from typing import Final
 
 from etcdwire.errors import internal_error
 from etcdwire.http.http1 import (
@@ -51,14 +51,6 @@ _STATUS_LINES: Final = {
 }
 
 
-class RequestLimits(Protocol):
-    """Of a member or a proxy (``api.host.Limits``)."""
-
-    @property
-    def max_request_bytes(self) -> int:
-        """Of a request; its encoding may be somewhat longer."""
-
-
 def find_body_limit(max_request_bytes: int, target: str) -> int:
     """The longest request body.
 
@@ -75,13 +67,13 @@ class Http1Codec:
     """Implements ``connection.Codec``."""
 
     def __init__(
-        self, connection: Connection, limits: RequestLimits, plane: Plane, *, feeds: bool = True
+        self, connection: Connection, max_request_bytes: int, plane: Plane, *, feeds: bool = True
     ) -> None:
         """``feeds``: whether the plane takes bodies piece by piece (``streams_body``)."""
         self._connection = connection
         self._feeds = feeds
         self._plane = plane
-        self._max_request_bytes = limits.max_request_bytes
+        self._max_request_bytes = max_request_bytes
         self._target = ""
         """Of the request that is being read."""
         self._output: list[bytes] = []
@@ -425,11 +417,11 @@ class _Reply:
     __slots__ = (
         "_codec",
         "_is_chunked",
-        "_is_done",
         "_is_head",
         "_is_old",
         "_keep_alive",
         "_on_close",
+        "is_open",
         "is_streaming",
     )
 
@@ -442,13 +434,8 @@ class _Reply:
         self._is_chunked = False
         self._on_close: Callable[[], None] | None = None
         self._keep_alive = keep_alive
-        self._is_done = False
+        self.is_open = True
         self.is_streaming = False
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the client still listens."""
-        return not self._is_done
 
     @property
     def is_waiting(self) -> bool:
@@ -457,7 +444,7 @@ class _Reply:
 
     def respond(self, status: int, headers: Headers, body: bytes) -> None:
         """Answer completely."""
-        if self._is_done:
+        if not self.is_open:
             return
         if self.is_streaming:
             self.abort()  # it has begun already, and fails
@@ -471,7 +458,7 @@ class _Reply:
 
     def start(self, status: int, headers: Headers) -> None:
         """Begin an answer in pieces: chunked, or until close for HTTP/1.0."""
-        if self._is_done:
+        if not self.is_open:
             return
         self.is_streaming = True
         lines = [_STATUS_LINES[status], *map(b": ".join, headers)]
@@ -493,7 +480,7 @@ class _Reply:
 
     def send(self, piece: bytes) -> None:
         """Send a piece."""
-        if self._is_done or self._is_head or not piece:
+        if not self.is_open or self._is_head or not piece:
             return
         if self._is_chunked:
             self._codec.write((b"%x\r\n" % len(piece), piece, b"\r\n"))
@@ -502,7 +489,7 @@ class _Reply:
 
     def finish(self) -> None:
         """End an answer in pieces."""
-        if self._is_done:
+        if not self.is_open:
             return
         if self._is_chunked:
             self._codec.write((b"0\r\n\r\n",))
@@ -525,15 +512,15 @@ class _Reply:
 
     def abandon(self) -> None:
         """The client went away."""
-        self._is_done = True
+        self.is_open = False
         if self._on_close is not None:
             self._on_close()
             self._on_close = None
 
     def _done(self) -> None:
-        if self._is_done:
+        if not self.is_open:
             return
-        self._is_done = True
+        self.is_open = False
         on_close, self._on_close = self._on_close, None
         if on_close is not None and self.is_streaming:
             on_close()

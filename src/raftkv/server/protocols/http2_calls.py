@@ -36,24 +36,6 @@ _UNCOUNTED: Final = MethodCounter(b"unknown/unknown", "unary")
 """Calls of methods that do not exist: names of a caller's choice make no series."""
 
 
-def classify(head: Head, *, serves_grpc: bool) -> None:
-    """Find the route of a request, and how its body is to be delivered."""
-    content_type = head.headers.get(b"content-type", b"")
-    if serves_grpc and content_type.startswith(b"application/grpc"):
-        method = UNARY_BY_PATH.get(head.path)
-        if method is not None:
-            age = head.headers.get(grpc.MAX_AGE) if method.path == RANGE_PATH else None
-            head.route = method if age is None else replace(method, handler=range_of_age(age))
-        else:  # an unknown method may be a stream: it is refused before its request ends
-            head.route = STREAMED.get(head.path)
-            head.delivery = Delivery.STREAMED
-    else:
-        head.route = _PLAIN
-        target = head.path.decode("latin-1").partition("?")[0]
-        if streams_body(head.method.decode("latin-1"), target):
-            head.delivery = Delivery.STREAMED
-
-
 class Caller(Client, Protocol):
     """The connection that requests come by."""
 
@@ -78,7 +60,7 @@ class Http2Calls:
 
     def __init__(self, connection: Caller, host: Host, plane: Plane, *, grpc: bool) -> None:
         self._connection = connection
-        self.touch = connection.touch
+        self.touch, self.postpone = connection.touch, connection.postpone
         self.buffered_bytes = connection.pending_bytes
         self._host = host
         self._plane = plane
@@ -121,8 +103,21 @@ class Http2Calls:
     # --- Handler ----------------------------------------------------------------------------
 
     def classify(self, head: Head) -> None:
-        """Find the route once per kind of header block."""
-        classify(head, serves_grpc=self._serves_grpc)
+        """Find the route and how the body is delivered, once per kind of header block."""
+        content_type = head.headers.get(b"content-type", b"")
+        if self._serves_grpc and content_type.startswith(b"application/grpc"):
+            method = UNARY_BY_PATH.get(head.path)
+            if method is not None:
+                age = head.headers.get(grpc.MAX_AGE) if method.path == RANGE_PATH else None
+                head.route = method if age is None else replace(method, handler=range_of_age(age))
+            else:  # an unknown method may be a stream: it is refused before its request ends
+                head.route = STREAMED.get(head.path)
+                head.delivery = Delivery.STREAMED
+        else:
+            head.route = _PLAIN
+            target = head.path.decode("latin-1").partition("?")[0]
+            if streams_body(head.method.decode("latin-1"), target):
+                head.delivery = Delivery.STREAMED
 
     def body_limit(self, head: Head) -> int:
         """JSON is longer than what is in it."""
@@ -257,10 +252,6 @@ class Http2Calls:
         closer = self._closers.pop(stream_id, None)
         if closer is not None:
             closer()
-
-    def postpone(self, work: Callable[[], None]) -> None:
-        """Do this in the next turn of the loop, and read nothing from the client until then."""
-        self._connection.postpone(work)
 
     def forget(self, stream_id: int) -> None:
         """A streamed call ended."""

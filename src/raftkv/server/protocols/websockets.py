@@ -33,20 +33,16 @@ class SocketReply:
     def __init__(self, carrier: Carrier, accepted: bytes, protocol: bytes) -> None:
         """``accepted``: see ``websocket.accept_key``; ``protocol``: that was chosen, if any."""
         self._carrier = carrier
+        self.pending_bytes = carrier.pending_bytes
         self._line = b""
         self._on_close: Callable[[], None] | None = None
-        self._is_done = False
+        self.is_open = True
         chosen = b"Sec-WebSocket-Protocol: %b\r\n" % protocol if protocol else b""
         head = (
             b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
             b"Sec-WebSocket-Accept: %b\r\n%b\r\n"
         )
         carrier.write((head % (accepted, chosen),))
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the client still listens."""
-        return not self._is_done
 
     @property
     def is_waiting(self) -> bool:
@@ -64,7 +60,7 @@ class SocketReply:
 
     def send(self, piece: bytes) -> None:
         """Send the lines that are whole."""
-        if self._is_done:
+        if not self.is_open:
             return
         *lines, self._line = (self._line + piece).split(b"\n")
         for line in lines:
@@ -82,15 +78,11 @@ class SocketReply:
 
     def end(self, code: int, reason: str = "") -> None:
         """Say goodbye."""
-        if self._is_done:
+        if not self.is_open:
             return
         self._carrier.write((ws.build_close(code, reason),))
         self.abandon()
         self._carrier.end_reply(keep_alive=False)
-
-    def pending_bytes(self) -> int:
-        """Bytes not yet taken by the client."""
-        return self._carrier.pending_bytes()
 
     def on_close(self, callback: Callable[[], None]) -> None:
         """Remember the callback."""
@@ -98,7 +90,7 @@ class SocketReply:
 
     def abandon(self) -> None:
         """The client is gone, or nothing more is sent."""
-        self._is_done = True
+        self.is_open = False
         on_close, self._on_close = self._on_close, None
         if on_close is not None:
             on_close()

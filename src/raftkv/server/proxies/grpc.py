@@ -15,7 +15,6 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -29,7 +28,6 @@ from etcdwire.http.http2 import ServerSession
 from etcdwire.http.http2_client import ClientStream
 from etcdwire.http.http2_head import Delivery, Head
 from etcdwire.protobuf import decode, encode
-from raftkv.api.host import Limits
 from raftkv.api.pages.http import TEXT, HttpRequest, split_target
 from raftkv.api.services import STREAMED
 from raftkv.proxy.directory import Directory
@@ -41,6 +39,7 @@ from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.notify import notify_systemd, start_logging
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_carrier import PlainReply
+from raftkv.server.protocols.http2_codec import Http2Codec
 from raftkv.server.proxies.endpoint_sync import MEMBER_LIST, EndpointSync
 from raftkv.server.proxies.grpc_options import ProxyOptions, read_options
 from raftkv.server.proxies.own_pages import with_own_pages
@@ -172,9 +171,6 @@ class _Proxy:
         for listener in self._listeners:
             listener.use(contexts.listen)
 
-    def _calls_context(self) -> ssl.SSLContext:
-        return self.contexts.calls
-
     def bind(self) -> list[Bound]:
         """Raises:
         ConfigError: the address cannot be had.
@@ -198,15 +194,14 @@ class _Proxy:
         members: Plane = ReverseProxy(self.directory, upstream, is_readonly=False).handle
         plane = with_own_pages(members, only_pages=self.namespace is not None)
         pages = with_own_pages(members, only_pages=True)
-        limits = Limits(128, REQUEST_BYTES_MAX, 0)
 
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: FBT001 - see group
             if is_http2:
-                return ProxyCodec(connection, self, plane)
-            return Http1Codec(connection, limits, plane, feeds=False)
+                return Http2Codec(connection, ProxiedCalls(connection, self, plane))
+            return Http1Codec(connection, REQUEST_BYTES_MAX, plane, feeds=False)
 
         def make_page(connection: Connection, is_http2: bool) -> Codec:  # noqa: ARG001, FBT001
-            return Http1Codec(connection, limits, pages)
+            return Http1Codec(connection, REQUEST_BYTES_MAX, pages)
 
         group = Connections(loop, make, self.contexts.guard, self.options.policy)
         watching = Connections(loop, make_page, self.contexts.guard, self.options.policy)
@@ -218,7 +213,9 @@ class _Proxy:
         for listener in self._listeners:
             await listener.serve(self.contexts.listen)
         if self.options.sync_s:
-            sync = EndpointSync(loop, self.directory, self._calls_context, self.options.sync_s)
+            sync = EndpointSync(
+                loop, self.directory, lambda: self.contexts.calls, self.options.sync_s
+            )
             sync.start()
         endpoints = ", ".join(self.directory.endpoints)
         _LOG.info("started gRPC proxy: ready to proxy gRPC calls to %s", endpoints)
@@ -226,12 +223,7 @@ class _Proxy:
         await stopped.wait()
         for listener in self._listeners:
             listener.close()
-        group.drain()
-        if group.open:
-            drained = asyncio.Event()
-            group.on_empty = drained.set
-            with suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(drained.wait(), DRAIN_S)
+        await group.finish(DRAIN_S)
         upstream.close()
 
 
@@ -256,7 +248,7 @@ def _members_context(options: ProxyOptions, protocol: str) -> ssl.SSLContext:
 class _Call:
     """One call (``grpc_link.Passage``)."""
 
-    codec: ProxyCodec
+    calls: ProxiedCalls
     stream_id: int
     head: Head
     link: Link | None = None
@@ -296,41 +288,32 @@ class _Call:
 
     def answered(self, stream: ClientStream) -> None:
         """See ``Passage``."""
-        self.codec.pass_answer(self, stream)
+        self.calls.pass_answer(self, stream)
 
     def lost(self, *, was_sent: bool) -> None:
         """See ``Passage``."""
-        self.codec.on_lost(self, was_sent=was_sent)
+        self.calls.on_lost(self, was_sent=was_sent)
 
 
-class ProxyCodec:
-    """A client's HTTP/2 connection (``connection.Codec``, ``http2.Handler``)."""
+class ProxiedCalls:
+    """The requests of a client's HTTP/2 connection (``http2_codec.RequestHandler``)."""
+
+    session: ServerSession
+    messages_count = handled_count = 0
 
     def __init__(self, connection: Connection, proxy: _Proxy, plane: Plane) -> None:
         self._connection = connection
         self._proxy = proxy
         self._plane = plane
-        self.session = ServerSession(self, connection.policy.streams_max)
+        self.touch = connection.touch
         self._calls: dict[int, _Call] = {}
         self._closers: dict[int, Callable[[], None]] = {}
         self._link: Link | None = None
-        self._has_failed = False
         self._is_paused = False
 
-    # --- Codec ------------------------------------------------------------------------------
-
-    def receive(self, data: bytes) -> None:
-        """Take bytes."""
-        try:
-            self.session.receive(data)
-        except frames.ConnectionProtocolError as error:
-            self._has_failed = True
-            self.session.goaway(error.error_code, error.reason)
-        self.touch()
-
-    def take_output(self) -> list[bytes]:
-        """Bytes to be written now."""
-        return self.session.take_output()
+    def begin(self, session: ServerSession) -> None:
+        """Answer into this session from now on."""
+        self.session = session
 
     def close(self) -> None:
         """The client is gone."""
@@ -347,30 +330,6 @@ class ProxyCodec:
         for call in list(self._calls.values()):
             if call.head.path in STREAMED:
                 self._fail(call, "etcdserver: server stopped")
-
-    def end_input(self) -> bool:
-        """See ``Codec``: a connection of HTTP/2 ends as a whole."""
-        return False
-
-    @property
-    def should_close(self) -> bool:
-        """After a protocol error, or drained and idle."""
-        return self._has_failed or (self.session.draining and not self.session.streams)
-
-    @property
-    def is_mid_request(self) -> bool:
-        """Whether a frame or a request has begun and its end has not come."""
-        return self.session.is_mid_request
-
-    @property
-    def requests_count(self) -> int:
-        """Calls so far."""
-        return self.session.opened_count
-
-    def ask(self) -> bool:
-        """See ``Codec``."""
-        self.session.ping()
-        return True
 
     # --- Handler ----------------------------------------------------------------------------
 
@@ -455,10 +414,6 @@ class ProxyCodec:
             closer()
 
     # --- Carrier ----------------------------------------------------------------------------
-
-    def touch(self) -> None:
-        """There is output."""
-        self._connection.touch()
 
     def pending_bytes(self, stream_id: int) -> int:
         """Bytes not yet taken."""

@@ -7,12 +7,10 @@ import logging
 import random
 import signal
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftkv.api.host import Limits
 from raftkv.proxy.directory import Directory
 from raftkv.proxy.members import MemberFinder, remembered_peer_urls
 from raftkv.proxy.reverse import ReverseProxy
@@ -81,10 +79,9 @@ class _Proxy:
         reverse = ReverseProxy(
             self._directory, self._upstream, is_readonly=settings.mode == "readonly"
         )
-        limits = Limits(config.max_txn_ops, config.max_request_bytes, config.quota_bytes)
 
         def make(connection: Connection, is_http2: bool) -> Codec:  # noqa: ARG001, FBT001 - see group
-            return Http1Codec(connection, limits, reverse.handle, feeds=False)
+            return Http1Codec(connection, config.max_request_bytes, reverse.handle, feeds=False)
 
         self._group = Connections(loop, make, contexts.guard, config.client_policy)
         self._listeners: list[Listener] = []
@@ -120,12 +117,7 @@ class _Proxy:
         notify_systemd("STOPPING=1")
         for listener in self._listeners:
             listener.close()
-        self._group.drain()
-        if self._group.open:
-            drained = asyncio.Event()
-            self._group.on_empty = drained.set
-            with suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(drained.wait(), DRAIN_S)
+        await self._group.finish(DRAIN_S)
         self._upstream.close()
         self._finder_upstream.close()
         _LOG.info("stopped")

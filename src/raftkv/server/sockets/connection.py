@@ -12,6 +12,7 @@ import resource
 import ssl
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, cast
 
@@ -152,6 +153,15 @@ class Connections:
         """Ask every connection to finish."""
         for connection in list(self.open):
             connection.drain()
+
+    async def finish(self, timeout_s: float) -> None:
+        """Drain, and wait until the last connection is gone or the time is over."""
+        self.drain()
+        if self.open:
+            drained = asyncio.Event()
+            self.on_empty = drained.set
+            with suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(drained.wait(), timeout_s)
 
     def use_guard(self, guard: Guard) -> None:
         """Ask more of callers from now on, and of those who are connected already.

@@ -7,7 +7,6 @@ whose authority is trusted no more (``Connections.use_guard``).
 
 from __future__ import annotations
 
-import logging
 import ssl
 import time
 from collections.abc import Iterable, Mapping
@@ -34,7 +33,6 @@ ALPN_CLIENT: Final = ["h2", "http/1.1"]
 PEER_SERVER_NAME: Final = "raft.peer"
 """What a member asks for by SNI when it dials another one. Members are then verified by the peer
 CA alone, while others who ask on that port for ``/members`` may show a client certificate."""
-_LOG: Final = logging.getLogger("raftkv.tls")
 
 
 _TOLD_BY_ALERT: Final = frozenset(

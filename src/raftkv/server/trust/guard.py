@@ -9,22 +9,12 @@ from __future__ import annotations
 import ipaddress
 import ssl
 from collections.abc import Collection, Mapping
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from raftkv.server.trust.revocation import Revocation
 
 ROOT: Final = "root"
-
-
-class CertificateCheck(Protocol):
-    """What needs further files (``revocation``)."""
-
-    def is_revoked(self, issuer: str, serial: int) -> bool:
-        """Whether the authority of this common name has revoked a certificate."""
-
-    def read_serial(self, certificate: bytes) -> int | None:
-        """The serial number of a certificate (DER); None if that cannot be read."""
-
-    def may_be_root(self, certificate: bytes) -> bool:
-        """Whether this certificate (DER) may name the user ``root``."""
 
 
 class Guard:
@@ -34,7 +24,7 @@ class Guard:
         self,
         common_names: Collection[str] = (),
         hosts: Collection[str] = (),
-        check: CertificateCheck | None = None,
+        check: Revocation | None = None,
         authorities: frozenset[str] = frozenset(),
     ) -> None:
         """Of each kind of names one is enough, and none demands nothing; see ``_fits``.

@@ -36,18 +36,18 @@ class Revocation:
         self._root_authorities = root_authorities
 
     def is_revoked(self, issuer: str, serial: int) -> bool:
-        """See ``guard.CertificateCheck``."""
+        """Whether the authority of this common name has revoked a certificate."""
         return (_fold(issuer), serial) in self._revoked
 
     def read_serial(self, certificate: bytes) -> int | None:
-        """See ``guard.CertificateCheck``."""
+        """The serial number of a certificate (DER); None if that cannot be read."""
         try:
             return x509.load_der_x509_certificate(certificate).serial_number
         except _UNREADABLE:
             return None
 
     def may_be_root(self, certificate: bytes) -> bool:
-        """See ``guard.CertificateCheck``."""
+        """Whether this certificate (DER) may name the user ``root``."""
         if not self._root_authorities:
             return True
         try:

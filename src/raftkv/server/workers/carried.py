@@ -248,14 +248,9 @@ class CarriedReply:
         self.untaken = 0
         self._link = link
         self._number = number
-        self._is_done = False
+        self.is_open = True
         self._is_streaming = False
         self._on_close: Callable[[], None] | None = None
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the client still listens."""
-        return not self._is_done
 
     def respond(self, status: int, headers: Headers, body: bytes) -> None:
         """Answer completely."""
@@ -270,7 +265,7 @@ class CarriedReply:
 
     def send(self, piece: bytes) -> None:
         """Send a piece."""
-        if not self._is_done:
+        if self.is_open:
             self.untaken += len(piece)
             self._send(f.DATA, piece)
 
@@ -307,9 +302,9 @@ class CarriedReply:
 
     def _end(self) -> bool:
         """Whether this is the end; handlers that stream want to know of each."""
-        if self._is_done:
+        if not self.is_open:
             return False
-        self._is_done = True
+        self.is_open = False
         self.feed.on_piece = self.feed.on_end = None  # they refer to this answer
         on_close, self._on_close = self._on_close, None
         if on_close is not None and self._is_streaming:

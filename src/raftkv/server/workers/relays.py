@@ -30,13 +30,16 @@ REPORT_INTERVAL_S: Final = 0.01
 class Untaken:
     """Answers in pieces: how much of them the client has not taken."""
 
-    def __init__(self, connection: Connection, pending: Callable[[int], int]) -> None:
+    def __init__(
+        self, connection: Connection, link: Link, number: int, pending: Callable[[int], int]
+    ) -> None:
         """``pending``: what is left of one request's answer."""
         self._connection = connection
+        self._link = link
+        self._number = number
         self._pending = pending
         self._sizes: dict[int, int] = {}
         self._is_looking = False
-        self.report: Callable[[int, int], None] = lambda _, __: None
 
     def note(self, request: int, size: int) -> None:
         """The member sent so many bytes."""
@@ -60,7 +63,8 @@ class Untaken:
             if size >= limits.REPORTED_BYTES:
                 left = min(self._pending(request), size)
                 if size > left:
-                    self.report(request, size - left)
+                    taken = (size - left).to_bytes(4, "little")
+                    self._link.send(f.pack(f.TAKEN, 0, self._number, request, 4) + taken)
                     self._sizes[request] = left
                 if left >= limits.REPORTED_BYTES and not self._is_looking:
                     self._is_looking = True
@@ -131,8 +135,7 @@ class RelayedCalls:
         self._number = number
         self._settings = settings
         self._slots: dict[Head, int] = {}
-        self._untaken = Untaken(connection, self._pending_bytes)
-        self._untaken.report = partial(_report_taken, link, number)
+        self._untaken = Untaken(connection, link, number, self._pending_bytes)
         self.messages_count = 0
         self.handled_count = 0
 
@@ -298,15 +301,14 @@ class RelayedHttp1(Http1Codec):
         settings: WorkerSettings,
         on_close: Callable[[int], None],
     ) -> None:
-        super().__init__(connection, settings, self._pass_on)
+        super().__init__(connection, settings.max_request_bytes, self._pass_on)
         self._on_close = on_close
         self._link = link
         self._number = number
         self._request_id = 0
         self._asked: HttpRequest | None = None
         self._answer: HttpReply | None = None
-        self._untaken = Untaken(connection, lambda _: self.pending_bytes())
-        self._untaken.report = partial(_report_taken, link, number)
+        self._untaken = Untaken(connection, link, number, lambda _: self.pending_bytes())
 
     def _pass_on(self, request: HttpRequest, reply: HttpReply) -> None:
         self._request_id += 1
@@ -380,7 +382,3 @@ class RelayedHttp1(Http1Codec):
 
 def _nothing() -> None:
     """The end of the connection is reported as such."""
-
-
-def _report_taken(link: Link, number: int, request: int, size: int) -> None:
-    link.send(f.pack(f.TAKEN, 0, number, request, 4) + size.to_bytes(4, "little"))

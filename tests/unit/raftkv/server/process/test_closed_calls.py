@@ -108,7 +108,7 @@ class Direct:
     def make_codec(self, connection: Connection, is_http2: bool) -> Codec:
         if is_http2:
             return Http2Codec(connection, Http2Calls(connection, self.host, self.plane, grpc=True))
-        return Http1Codec(connection, self.host.limits, self.plane)
+        return Http1Codec(connection, self.host.limits.max_request_bytes, self.plane)
 
 
 class WithWorker(Direct):

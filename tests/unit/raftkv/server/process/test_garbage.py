@@ -98,7 +98,7 @@ async def _serve_and_close(seen: list[weakref.ref[object]]) -> None:
         codec: Http1Codec | Http2Codec = (
             Http2Codec(connection, Http2Calls(connection, host, serve, grpc=True))
             if is_http2
-            else Http1Codec(connection, host.limits, serve)
+            else Http1Codec(connection, host.limits.max_request_bytes, serve)
         )
         seen.extend((weakref.ref(connection), weakref.ref(codec)))
         return codec

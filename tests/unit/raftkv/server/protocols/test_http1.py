@@ -8,7 +8,6 @@ from typing import Any, cast
 
 import pytest
 
-from raftkv.api.host import Limits
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.server.protocols.date_header import DateHeader
 from raftkv.server.protocols.http1 import Http1Codec
@@ -56,7 +55,7 @@ class Talk:
         self.served: list[HttpRequest] = []
         self.waiting: list[HttpReply] = []
         self.plane = plane or (lambda _, reply: reply.respond(200, (), b"ok"))
-        self.codec = Http1Codec(cast(Any, self.wire), Limits(128, 1 << 20, 2 << 30), self._serve)
+        self.codec = Http1Codec(cast(Any, self.wire), 1 << 20, self._serve)
 
     def _serve(self, request: HttpRequest, reply: HttpReply) -> None:
         self.served.append(request)

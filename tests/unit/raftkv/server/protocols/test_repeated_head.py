@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv.api.host import Limits
 from raftkv.api.pages.http import HttpReply, HttpRequest
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.repeated_head import RepeatedHead, remember
@@ -37,7 +36,7 @@ def tell(request: HttpRequest, reply: HttpReply) -> None:
 
 
 def new_codec() -> Http1Codec:
-    return Http1Codec(cast(Any, Wire()), Limits(128, 1 << 20, 2 << 30), tell)
+    return Http1Codec(cast(Any, Wire()), 1 << 20, tell)
 
 
 def ask(codec: Http1Codec, *pieces: bytes) -> bytes:

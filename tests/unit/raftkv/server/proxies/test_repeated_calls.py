@@ -41,7 +41,7 @@ def passed_on(path: bytes, first: bytes, second: bytes) -> list[bytes]:
         options=SimpleNamespace(advertised="proxy"),
     )
     connection = Mock(pending_bytes=lambda: 0, policy=SimpleNamespace(streams_max=10))
-    codec = grpc.ProxyCodec(connection, proxy, Mock())
+    codec = grpc.ProxiedCalls(connection, proxy, Mock())
     codec.session = session = Mock(pending_bytes=lambda _: 0)
     codec._link = link = Mock()
     codec.on_open(1, Head(b"POST", path, {}))
