@@ -15,14 +15,13 @@ from typing import Any, Final, TypeVar, cast
 from etcdwire.errors import COMPACTED, internal_error
 from raftkv.api.host import Listener
 from raftkv.api.v3.watch import WatchStream
-from raftkv.api.waiters import ResultWaiter
+from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.effects import Rejected
 from raftkv.store.v2.tree import EventV2
 from raftkv.watch.history_v2 import EventWaiter
 from raftkv.watch.hub import Delivery, Watcher
 
 _LOG: Final = logging.getLogger("raftkv.answers")
-_READY: Final = methodcaller("ready")
 L = TypeVar("L", bound=Listener)
 
 
@@ -42,7 +41,7 @@ def notify_answered(answers: Iterable[tuple[object, object]]) -> None:
 
 def notify_ready(waiters: Iterable[object]) -> None:
     """What each of them waits for is there."""
-    _tell(map(_READY, waiters))
+    _tell(map(_ready, cast("Iterable[ReadyWaiter]", waiters)))
 
 
 def notify_rejected(rejection: Rejected) -> None:
@@ -91,6 +90,10 @@ def _end(listener: Listener, error: Exception) -> None:
 
 def _applied(waiter: ResultWaiter, result: object) -> None:
     waiter.applied(result)
+
+
+def _ready(waiter: ReadyWaiter) -> None:
+    waiter.ready()  # faster than a ``methodcaller``
 
 
 def _tell(calls: Iterator[None]) -> None:

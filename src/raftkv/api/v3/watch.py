@@ -197,7 +197,7 @@ class WatchStream(StreamHandler):
         elif watch_id in self._watchers:
             reason = "mvcc: duplicate watch ID provided on the WatchStream"
         if reason:
-            self._refuse(-1, reason)
+            self._refuse(reason)
             return
         refusal = self._find_refusal(watch_id, key, range_end)
         if refusal in _PERHAPS_OUTDATED and not is_final:
@@ -205,10 +205,10 @@ class WatchStream(StreamHandler):
             when_caught_up(self._host, self._go_on)
             return
         if refusal:
-            self._refuse(-1, refusal)
+            self._refuse(refusal)
             return
         if len(self._watchers) >= WATCHES_PER_STREAM_MAX:
-            self._refuse(-1, "etcdserver: too many watches on one stream")
+            self._refuse("etcdserver: too many watches on one stream")
             return
         watcher = Watcher(
             self,
@@ -301,13 +301,7 @@ class WatchStream(StreamHandler):
             name = self._names.get(watch_id) or self._caller.common_name
             rights = auth.rights_of(name) if name else None
             if rights is None or not rights.may_read(watcher.key, watcher.range_end):
-                self._drop(watcher)
-                reason = PERMISSION_DENIED.go_text
-                self._send(
-                    m.WatchResponse(
-                        make_header(self._host), watch_id, canceled=True, cancel_reason=reason
-                    )
-                )
+                self._end(watcher, PERMISSION_DENIED.go_text)
 
     def _drop(self, watcher: Watcher) -> None:
         self._watchers.pop(watcher.watch_id, None)
@@ -315,16 +309,16 @@ class WatchStream(StreamHandler):
         self._host.machine.hub.remove(watcher)
         self._leave_cohort(watcher)
 
-    def _refuse(self, watch_id: int, reason: str) -> None:
-        self._send(
-            m.WatchResponse(
-                make_header(self._host),
-                watch_id,
-                created=True,
-                canceled=True,
-                cancel_reason=reason,
-            ),
-        )
+    def _refuse(self, reason: str) -> None:
+        header = make_header(self._host)
+        self._send(m.WatchResponse(header, -1, created=True, canceled=True, cancel_reason=reason))
+
+    def _end(self, watcher: Watcher, reason: str = "", compacted: int = 0) -> None:
+        """Cancel a watch that its client still wants, and say why."""
+        self._drop(watcher)
+        response = m.WatchResponse(make_header(self._host), watcher.watch_id, canceled=True)
+        response.cancel_reason, response.compact_revision = reason, compacted
+        self._send(response)
 
     def _cancel(self, watch_id: int) -> None:
         watcher = self._watchers.get(watch_id)
@@ -476,15 +470,7 @@ class WatchStream(StreamHandler):
         """Tell watches that what they miss is gone."""
         compacted = self._host.machine.kv.compact_revision
         for watcher in list(cohort.watchers.values()):
-            self._drop(watcher)
-            self._send(
-                m.WatchResponse(
-                    make_header(self._host),
-                    watcher.watch_id,
-                    canceled=True,
-                    compact_revision=compacted,
-                )
-            )
+            self._end(watcher, compacted=compacted)
 
 
 def _fragments(events: list[bytes]) -> list[list[bytes]]:

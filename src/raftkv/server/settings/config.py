@@ -238,7 +238,7 @@ def check(raw: RawConfig) -> Config:
         enable_gateway=raw.switch("enable-grpc-gateway"),
         strict_reconfig=raw.switch("strict-reconfig-check"),
         new_voters_wait=raw.switch("new-voters-wait"),
-        newcomer_timeout_s=_newcomer_timeout_s(raw),
+        newcomer_timeout_s=max(int(_duration_s(raw, "new-voter-timeout")), 1),
         force_new_cluster=raw.switch("force-new-cluster"),
         proxy=_proxy_settings(raw),
         client_policy=read_client_policy(raw),
@@ -248,9 +248,9 @@ def check(raw: RawConfig) -> Config:
         log_level=level,
         bcrypt_cost=_bcrypt_cost(raw),
         times_calls=_choice(raw, "metrics", "basic", "extensive") == "extensive",
-        slow_turn_s=_slow_turn_s(raw),
-        progress_ms=_progress_ms(raw),
-        scrub_ms=_scrub_ms(raw),
+        slow_turn_s=_duration_s(raw, "experimental-warning-apply-duration"),
+        progress_ms=max(_duration_ms(raw, "experimental-watch-progress-notify-interval"), 100),
+        scrub_ms=_duration_ms(raw, "experimental-corrupt-check-time"),
         compaction_mode=mode,
         compaction_retention=retention,
         audit=read_audit_settings(raw),
@@ -349,24 +349,12 @@ def _auto_compaction(raw: RawConfig) -> tuple[Mode, int]:
     return mode, int(parse_duration_s(retention, where) * 1000)
 
 
-def _newcomer_timeout_s(raw: RawConfig) -> int:
-    name = "new-voter-timeout"
-    return max(int(parse_duration_s(raw.text(name), f"--{name}")), 1)
-
-
-def _scrub_ms(raw: RawConfig) -> int:
-    name = "experimental-corrupt-check-time"
-    return int(parse_duration_s(raw.text(name), f"--{name}") * 1000)
-
-
-def _slow_turn_s(raw: RawConfig) -> float:
-    name = "experimental-warning-apply-duration"
+def _duration_s(raw: RawConfig, name: str) -> float:
     return parse_duration_s(raw.text(name), f"--{name}")
 
 
-def _progress_ms(raw: RawConfig) -> int:
-    name = "experimental-watch-progress-notify-interval"
-    return max(int(parse_duration_s(raw.text(name), f"--{name}") * 1000), 100)
+def _duration_ms(raw: RawConfig, name: str) -> int:
+    return int(_duration_s(raw, name) * 1000)
 
 
 def _bcrypt_cost(raw: RawConfig) -> int:
@@ -533,8 +521,7 @@ def _url_list(raw: RawConfig, name: str) -> tuple[str, ...]:
 
 def _urls(raw: RawConfig, name: str) -> dict[str, Url]:
     parse = _PARSERS.get(name, parse_url)
-    texts = [text.strip() for text in raw.text(name).split(",") if text.strip()]
-    return {text: parse(text, f"--{name}") for text in texts}
+    return {text: parse(text, f"--{name}") for text in _names(raw, name)}
 
 
 def _listen(raw: RawConfig, name: str, tls: TlsFiles) -> tuple[Url, ...]:
