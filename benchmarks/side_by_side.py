@@ -46,7 +46,7 @@ FLAGS = ["--heartbeat-interval=100", "--election-timeout=1000", "--log-level=err
 SECONDS = 2
 BUSY = 0.8
 """Of a core: from here on it is what limits a leader."""
-ONE_CLIENT_ROUNDS = 6
+ONE_CLIENT_ROUNDS = 2
 """Times the others', and short ones: a disk's mood lasts minutes, and both sides are to have the same."""
 ENGINES = {"etcd": "newest" if command_of("newest") else "etcd", "raftkv": "raftkv"}
 """What stands on which side."""
@@ -107,7 +107,7 @@ BUDGET_US = {
 }
 """Processor time that the leader may take per request to be level with etcd: it has one core, while
 etcd's uses both. A design's arithmetic, from before there was anything to measure."""
-REQUESTS = {"1x1": 1000, "4x1": 1000, "8x8": 20000, "16x16": 40000}
+REQUESTS = {"1x1": 1000, "4x1": 1000, "8x8": 10000, "16x16": 20000}
 USER = "root"
 PASSWORD = "benchmark"
 
@@ -545,7 +545,7 @@ def write_table(rows: list[dict[str, Any]], rounds: int) -> Path:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--members", default="3,1")
     parser.add_argument("--loads", help=f"of {', '.join(LOADS)}; separated by commas")
     parser.add_argument("--no-table", action="store_true")
