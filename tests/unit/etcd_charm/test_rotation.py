@@ -461,6 +461,7 @@ def demand_trusted(paths, bundle: str, now: dt.datetime) -> None:
     subprocess.run([*words, "-untrusted", str(served), str(served)], check=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_clients_trust_the_server_whenever_the_related_authority_answers(paths, authorities, seed):
     """It is silent for long, its clock is ahead, or it ends itself. Each hook covers five minutes."""

@@ -60,6 +60,7 @@ def test_a_damaged_answer_is_read_as_the_tables_read_it_or_not_at_all(data: st.D
         assert [number for number, _ in found[0]] == [number for number, _ in rows_of(events)]
 
 
+@pytest.mark.long
 def test_no_place_runs_into_the_revision() -> None:
     deletion = encode(m.WatchResponse(events=[m.Event(1, m.KeyValue(b"k", mod_revision=2))]))
     assert read_rows(deletion * (CHANGES_MAX + 1)) is None

@@ -25,6 +25,7 @@ def archive(folder: Path, seconds: dict[int, int]) -> History:
     return History(folder, builder.first - 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead_s", [-60, -3, -1, -0.2, 0, 0.2, 1, 3, 60])
 @pytest.mark.parametrize("seed", range(5))
 def test_no_change_stays_that_either_clock_has_shown_with_the_time(

@@ -90,6 +90,7 @@ def test_a_log_that_is_elsewhere_does_not_count_as_trimmed(tmp_path: Path) -> No
         copy_member(Place(tmp_path / "a"), Place(tmp_path / "copy"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("overtaken_count", [ATTEMPTS - 1, ATTEMPTS])
 def test_a_copy_that_writes_have_overtaken_is_made_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, overtaken_count: int

@@ -98,6 +98,7 @@ def press_ctrl_c() -> None:
     raise KeyboardInterrupt
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["kill", "ctrl-c"])
 def test_no_empty_cluster_is_founded_where_a_second_run_ends_too(
     tmp_path: Path, command: Command, log: str, end: str
@@ -138,6 +139,7 @@ def test_a_member_that_has_started_keeps_its_files(
     assert begun[-1] == RESTORED
 
 
+@pytest.mark.long
 def test_a_member_founds_nothing_where_a_command_has_begun_since_it_looked(
     tmp_path: Path, command: Command, log: str
 ) -> None:

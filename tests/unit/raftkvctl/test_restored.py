@@ -234,6 +234,7 @@ def pause_in(
     return next(lines) > line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", [restore.restore, restore._write])
 @pytest.mark.parametrize("shared", ["data", "log", "both"])
 def test_of_two_restores_at_once_one_succeeds_and_its_member_stays(

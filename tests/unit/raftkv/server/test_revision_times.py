@@ -306,6 +306,7 @@ def test_no_time_is_wrong_while_a_disk_is_full_now_and_then(seed: int, member: M
             assert known.guess_revision(NOON + second) in (0, revision)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("refused", "later"), [(10, SLOTS - MARGIN - 5), (SLOTS + MARGIN, 1)])
 def test_slots_of_an_earlier_round_do_not_join_later_ones(
     member: Member, refused: int, later: int

@@ -379,6 +379,7 @@ def test_v2_waiters_miss_nothing_over_a_snapshot_unless_they_are_broken_off(seed
             assert told == [event for one, event in expected if one == call]
 
 
+@pytest.mark.long
 def test_v2_events_with_large_values_come_back_in_small_rows(tmp_path: Path) -> None:
     """Fifty of 700 kB with what they replaced were one row of 70 MB."""
     ways = WaysBack(tmp_path)
