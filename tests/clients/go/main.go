@@ -181,8 +181,12 @@ func askForProgress(ctx context.Context, client *clientv3.Client) {
 
 func readInPieces(ctx context.Context, client *clientv3.Client) {
 	value := strings.Repeat("v", 10_000)
-	for i := range 500 {
-		must(client.Put(ctx, fmt.Sprintf("go/streamed/%03d", i), value))
+	for hundred := range 5 {
+		puts := make([]clientv3.Op, 100)
+		for i := range puts {
+			puts[i] = clientv3.OpPut(fmt.Sprintf("go/streamed/%d%02d", hundred, i), value)
+		}
+		must(client.Txn(ctx).Then(puts...).Commit())
 	}
 	all := must(client.Get(ctx, "go/streamed/", clientv3.WithPrefix()))
 	stream := must(client.GetStream(ctx, "go/streamed/", clientv3.WithPrefix()))

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -41,7 +42,7 @@ def pack(folder: Path, commit: str) -> Path:
     for name in filter(None, names.split("\0")):
         place = folder / name
         place.parent.mkdir(parents=True, exist_ok=True)
-        place.write_bytes((ROOT / name).read_bytes())
+        shutil.copyfile(ROOT / name, place, follow_symlinks=False)
     (folder / ".cache/pack").mkdir(parents=True)
     for fetched in (ROOT / ".cache/pack").iterdir():
         if not fetched.name.startswith("project-"):
