@@ -59,8 +59,6 @@ ELECTION_S = 5
 """An election takes a second or two; related applications are notified after it."""
 SILENT_RESETS = ops.JujuVersion("4.0.0")
 """Since then no hook tells that an option was reset, or returned to what it was."""
-ARCHIVER_S = 75
-"""The archiver takes a minute to find the snapshot that an action has taken for it."""
 SOON_S = 1
 USERS_S = 1
 """Users of new consumers are the next hook's business."""
@@ -244,8 +242,6 @@ class Reconciler:
         except Retry as obstacle:
             return render([_describe_retry(obstacle)])
         facts = look_at_bucket(self._charm, self._workload, facts)
-        if facts.archive_note:
-            self._waits.append(Waiting(facts.archive_note, WokenBy.TIMER, ARCHIVER_S))
         # Only a reconciliation finds a flaw gone.
         return self._report_on(facts, decide(facts), self._workload.load_flaws())
 

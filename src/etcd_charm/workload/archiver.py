@@ -272,7 +272,9 @@ class Archiver:
             if one.last_revision >= max(first - 1, find_end(one.segments))
         ]
         has_one = bool(continued) and self._store.has_key(continued[0])
-        self._change_report(lacks_snapshot=not has_one)
+        if self._report.lacks_snapshot == has_one:
+            self._change_report(lacks_snapshot=not has_one)
+            self._wake()
         self._cared_for, self._care_s = begin_at, now_s + (CARE_S if has_one else LACKING_S)
 
     def _list_continued(self, history: str) -> list[Restorable]:

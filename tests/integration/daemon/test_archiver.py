@@ -60,7 +60,15 @@ class Unit:
         """What it shows to Prometheus."""
         self.branch = ""
         self.cluster_id = 0
-        self.has_woken = threading.Event()
+        self.has_ended_branch = threading.Event()
+        self.lacks_snapshot = False
+        """What the last hook has read."""
+
+    def run_hook(self) -> None:
+        report = read_report(self.home)
+        self.lacks_snapshot = report.lacks_snapshot
+        if report.ended_branch == self.branch:
+            self.has_ended_branch.set()
 
     def show(self, until_s: int) -> None:
         self.until_s = until_s
@@ -72,7 +80,7 @@ class Unit:
             bucket, "app", "", 1, 2, self._urls, collects, self.branch, self.cluster_id
         )
         home = Paths(charm=self.home, root=self.home)
-        made = Archiver(order, self.archive, self.home, Admin(home), self.show, self.has_woken.set)
+        made = Archiver(order, self.archive, self.home, Admin(home), self.show, self.run_hook)
         thread = threading.Thread(target=made.run)
         thread.start()
         try:
@@ -87,9 +95,9 @@ class Unit:
 
     def await_end(self) -> None:
         """The archiver asks for another branch; a hook gives it one."""
-        assert self.has_woken.wait(20)
+        assert self.has_ended_branch.wait(20)
         assert read_report(self.home).ended_branch == self.branch
-        self.has_woken.clear()
+        self.has_ended_branch.clear()
         self.branch = make_branch(self.branch, int(time.time()), 0)
 
 
@@ -144,6 +152,19 @@ def test_no_change_is_missing_when_the_bucket_was_away_and_the_leader_changed(
     assert not list(one.home.glob("changes/*/*.changes"))
 
 
+def test_a_hook_learns_when_a_snapshot_is_needed_and_when_there_is_one(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver, "LACKING_S", 0.0)
+    store = FakeStore()
+    unit = Unit(cluster, tmp_path, store)
+    with cluster.client() as client, unit.run():
+        wait_for(lambda: unit.lacks_snapshot, 10, "a hook reads that one is needed")
+        note_snapshot(store, read_cluster_id(client), client.put("k", "1"))
+        client.put("k", "2")
+        wait_for(lambda: not unit.lacks_snapshot, 20, "a hook reads that there is one")
+
+
 def test_one_that_has_caught_up_shows_that_at_once(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -187,7 +208,7 @@ def test_what_the_former_leader_brings_meanwhile_is_not_taken_for_lost(
         slow.meanwhile.append(archive)
         with two.run():
             wait_for(lambda: two.until_s, 20, "the next one follows")
-    assert not two.has_woken.is_set()
+    assert not two.has_ended_branch.is_set()
 
 
 def test_a_compaction_that_was_faster_asks_for_a_snapshot(

@@ -22,7 +22,6 @@ from etcd_charm.cluster.interfaces.buckets import (
     list_outdated,
 )
 from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
-from etcd_charm.workload.archiver import LACKING_S
 from etcd_charm.workload.archives import service
 from etcd_charm.workload.archives.choice import Point, Present
 from etcd_charm.workload.archives.service import replay
@@ -211,7 +210,7 @@ def test_a_unit_that_is_blocked_archives_while_it_leads(bench, monkeypatch):
     ("report", "text", "is_watched"),
     [
         (ArchiveReport(5, "it is full"), "no changes archived for", True),
-        (ArchiveReport(lacks_snapshot=True), "need a snapshot to go on from", False),
+        (ArchiveReport(lacks_snapshot=True), "recovery needs a snapshot", False),
     ],
 )
 def test_the_application_says_what_archiving_lacks(bench, report, text, is_watched):
@@ -224,14 +223,6 @@ def test_the_application_says_what_archiving_lacks(bench, report, text, is_watch
     assert [after_s for after_s, _ in b.engine.wakes] == [60] * is_watched, "nobody tells its end"
     state = b.run(b.context.on.action("health"), state)
     assert text in state.app_status.message, "an action hides neither"
-
-
-def test_the_status_asks_for_a_snapshot_no_longer_than_the_archiver_does(bench):
-    b, state = related(bench)
-    b.engine.archive_report = ArchiveReport(lacks_snapshot=True)
-    b.engine.wakes.clear()
-    b.run(b.context.on.action("snapshot"), state)
-    assert [after_s > LACKING_S for after_s, _ in b.engine.wakes] == [True]
 
 
 def test_the_bucket_says_what_can_be_restored(store):

@@ -219,6 +219,6 @@ def _add_archiver(report: ArchiveReport, facts: Facts) -> Facts:
         age = format_age(facts.now_s - report.since_s)
         return replace(facts, archive_problem=f"no changes archived for {age}: {report.problem}")
     if report.lacks_snapshot:
-        text = "archived changes need a snapshot to go on from: run the action snapshot"
+        text = "point-in-time recovery needs a snapshot: run the action snapshot"
         return replace(facts, archive_note=text)
     return facts
