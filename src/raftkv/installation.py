@@ -17,5 +17,5 @@ def exit_if_incomplete(program: str) -> None:
         if spec is None or spec.origin is None:
             sys.exit(
                 f"{program}: the package {name} is missing. Uninstalling kvclient removes files that raftkv "
-                f"shares. Install raftkv again: {sys.executable} -m pip install --force-reinstall SOURCE"
+                "shares. Repeat the pip command that installed raftkv, with --force-reinstall."
             )

@@ -18,4 +18,4 @@ def test_missing_client_files_are_explained(tmp_path, package, program):
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 1
     assert done.stderr.startswith(f"{program}: the package etcdwire is missing")
-    assert "pip install --force-reinstall" in done.stderr
+    assert "--force-reinstall" in done.stderr

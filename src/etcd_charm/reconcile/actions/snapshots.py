@@ -264,6 +264,8 @@ class SnapshotActions:
         lines = [
             f"{entry.path} {format_size(entry.size_bytes)} {entry.made_at}" for entry in found
         ]
+        if not found:
+            event.log(f"this unit has no snapshot in {target}; target= lists another folder")
         past: dict[str, str] = {}
         try:
             store = self._open_store()
