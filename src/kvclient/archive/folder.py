@@ -271,7 +271,8 @@ class History:
             if self._chain and not self._has_gap:
                 raise ArchiveError(
                     f"{asked} is after the last archived change, revision {self.last_revision} of "
-                    f"{format_time(self.last_second)}: name that revision to go there"
+                    f"{format_time(self.last_second)}: a running archiver may still hold later changes, "
+                    "so wait for it and try again. If there are none, name that revision to go there"
                 )
             raise ArchiveError(f"{asked}: {self.describe_end()}")
         if after is None or revision < self.revision:

@@ -34,7 +34,7 @@ def verify(folder: Path, report: Callable[[int], None] = lambda _: None) -> Veri
     damaged = []
     spans = list_spans(folder)
     if not spans:
-        raise ArchiveError(f"{folder} has no segments of changes")
+        raise ArchiveError(f"{folder} has no segments of changes: the first follows a write")
     for count, span in enumerate(spans, 1):
         name = name_segment(*span)
         try:

@@ -21,7 +21,7 @@ from itertools import takewhile
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from etcdwire.errors import PERMISSION_DENIED
+from etcdwire.errors import PERMISSION_DENIED, USER_EMPTY
 
 SILENT_S: Final = 3.0
 """The primary is polled every second. After this long without a response, the lag is unknown."""
@@ -33,6 +33,10 @@ POLLS_MAX: Final = 3600
 NO_METADATA: Final = "keys arrive, but users, leases or compactions do not: {}"
 NEEDS_ROOT: Final = "{}: the standby's user needs the role root there"
 """Versions of etcd differ in which call they refuse first."""
+NEEDS_LOGIN: Final = (
+    "{}: the primary requires a login. Start the standby with --follow-user and "
+    "--follow-password-file, or with --follow-cert-file and --follow-key-file"
+)
 LEFT_STOPPED: Final = (
     "{} (if a promotion was interrupted, the primary may refuse writes until this standby reaches it; "
     "if a load balancer takes it for unhealthy meanwhile, name its members in --follow)"
@@ -215,6 +219,8 @@ class State:
             cause = NO_METADATA.format(error)
         if PERMISSION_DENIED.message in cause:
             cause = NEEDS_ROOT.format(cause)
+        elif USER_EMPTY.message in cause:
+            cause = NEEDS_LOGIN.format(cause)
         may_be_stopped = has_switched and self.lag.polled_at_s <= self.switched_at_s
         if may_be_stopped and silence and not self.retirement:
             return LEFT_STOPPED.format(cause)

@@ -292,9 +292,9 @@ def _ask_rehearsal(client: Client, _: m.StandbyStatusResponse) -> m.RehearseResp
 
 def _rehearse(options: Options) -> int:
     answer = _ask_found(options, _ask_first(options), _find_reader, _ask_rehearsal)
-    users = f"{answer.users} came along, and are asked for" if answer.users else "none"
+    users = f"{answer.users} copied; authentication is on" if answer.users else "none"
     if answer.users and not answer.is_auth_enabled:
-        users = f"{answer.users} came along, and are not asked for: auth is off"
+        users = f"{answer.users} copied; authentication is off"
     lines = (
         "A promotion would work now. Nothing was changed.",
         f"behind the primary: {answer.behind} revisions",

@@ -487,7 +487,7 @@ def test_a_rehearsal_tells_how_it_would_go_and_changes_nothing(
             wait_for(lambda: len(writer.revisions) > count, 10, "it writes on")
         told = capsys.readouterr().out
         assert "A promotion would work now" in told
-        assert "users: 1 came along, and are not asked for" in told
+        assert "users: 1 copied; authentication is off" in told
         assert not takes_writes(client)
         assert standby_command(standby, "promote", "--dry-run", "--force") == 128
         primary.kill()

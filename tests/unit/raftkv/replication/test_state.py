@@ -67,6 +67,11 @@ def test_a_problem_shows_until_an_attempt_succeeds(attempt_s):
     assert not state.metadata_copied(began_s).describe_problem(200.0)
 
 
+def test_a_primary_that_requires_a_login_is_explained():
+    problem = START.failed("etcdserver: user name is empty").describe_problem(100.0)
+    assert "--follow-user and --follow-password-file" in problem
+
+
 def test_only_a_primary_that_was_not_seen_since_a_promotion_may_be_left_stopped():
     state = START.poll_failed("refused")
     assert state.describe_problem(110.0) == "refused"
