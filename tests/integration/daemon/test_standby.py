@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import shutil
 import signal
 import socket
 import threading
+import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -488,6 +490,9 @@ def test_a_rehearsal_tells_how_it_would_go_and_changes_nothing(
         told = capsys.readouterr().out
         assert "A promotion would work now" in told
         assert "users: 1 copied; authentication is off" in told
+        url = f"{standby.endpoints[0]}/v3/standby/promote"
+        with urllib.request.urlopen(url, b'{"dry_run": true}', timeout=60) as answer:
+            assert json.load(answer)["dry_run"]
         assert not takes_writes(client)
         assert standby_command(standby, "promote", "--dry-run", "--force") == 128
         primary.kill()

@@ -87,6 +87,7 @@ def test_a_member_that_was_upgraded_does_not_vouch_for_the_others(
                     source.txn(m.TxnRequest(success=[DELETION, put(b"b")]))
                     with primary.client([old.client_url]) as there:
                         there.compact(source.status(upgraded.client_url).revision, physical=True)
+                wait_equal(client, source)  # before the promotion's comparison could find the key
                 wait_for(lambda: not standby_command(standby, "promote"), 60, "it takes over")
                 assert (client.get("a"), client.get("b")) == (None, b"1")
 

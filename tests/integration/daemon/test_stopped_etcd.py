@@ -9,6 +9,7 @@ import pytest
 
 from etcdwire import messages as m
 from kvclient import Client, KvClientError, RequestError
+from kvclient.methods.versions import read_version
 from raftkv.replication.etcd_stop import StoppedEtcd, make_mark
 from tests.integration.daemon.test_standby import standby_command, standby_of, wait_equal
 from tests.integration.daemon.test_standby_of_lost_primary import wait_told
@@ -25,12 +26,19 @@ HEADERS = b"\x01"
 """The type of the frame that a call begins with."""
 
 
+def has_current_storage(client: Client) -> bool:
+    """A new etcd 3.6 or later reports storage version 3.5 for a moment."""
+    version, storage_version = read_version(client)
+    return version.startswith(storage_version.rpartition(".")[0])
+
+
 @pytest.fixture(params=[engine("etcd"), engine("newest")])
 def primary(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
     flags = [f"--quota-backend-bytes={QUOTA_BYTES}"]
     with Cluster(request.param, tmp_path, flags=flags) as cluster:
         with cluster.client() as client:
             client.put("a", "1")
+            wait_for(lambda: has_current_storage(client), 20, "it is not being upgraded")
         yield cluster
 
 
