@@ -1,6 +1,6 @@
 """The call that lets a standby take over, with the same outcome from members of every release.
 
-One of an earlier release may refuse a promotion that it has carried out. Its lookout may see the primary
+One of an earlier release may refuse a promotion that it has carried out. Its poller may see the primary
 retire, and take over first. And if the promotion has brought other users, it handles the call again.
 Of any failed attempt it says that the primary keeps its role, although another one may succeed.
 """

@@ -122,6 +122,8 @@ def test_a_promotion_brings_the_password_that_an_etcd_went_back_to(
         with primary.client(**ROOT) as source:
             source.user_change_password("ann", "new")
         wait_for(lambda: promote(standby, "--dry-run") == 0, 40, "it has the new password")
+        with standby.client(username="ann", password="new") as client:
+            assert client.user_get("ann") == ("root",)
         member.stop()
         shutil.rmtree(data)
         backup.rename(data)
@@ -131,8 +133,9 @@ def test_a_promotion_brings_the_password_that_an_etcd_went_back_to(
             client.put("b", "2")
 
 
-@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("engine", ENGINES[::2])
 def test_a_promotion_brings_a_password_that_changed_alone(engine: str, tmp_path: Path) -> None:
+    """The test above covers etcd 3.4, which does not count the change."""
     with pair(engine, tmp_path, "password") as (primary, standby):
         add_ann_to_large_store(primary)
         wait_for(lambda: promote(standby, "--dry-run") == 0, 20, "it has the users")

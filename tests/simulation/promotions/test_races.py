@@ -78,7 +78,11 @@ def take_force_for_success(after, patch):
     patch.setattr(Promotion, "_judge", praise)
 
 
-LUCKY_SEEDS = {let_a_stopped_poller_end_stops: 481}
+LUCKY_SEEDS = {
+    let_a_stopped_poller_end_stops: 13,
+    ask_for_a_switch_after_confirming: 1006,
+    switch_with_the_threads_of_a_former_term: 281,
+}
 """Tried first, to save time; after a change to the races the others have to find the bug."""
 
 

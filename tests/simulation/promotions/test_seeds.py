@@ -205,12 +205,13 @@ def trust_a_retired_member_s_revision(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 LUCKY_SEEDS = {
-    raise_no_guard: 80,
-    promote_in_any_term: 75,
-    overlook_a_late_break: 48,
+    raise_no_guard: 12,
+    promote_in_any_term: 119,
+    take_one_version_for_all: 80,
+    stop_within_an_upgrade: 190,
     trust_any_snapshot: 177,
     mark_by_urls_alone: 71,
-    leave_passwords_behind: 82,
+    leave_passwords_behind: 146,
 }
 """Tried first, to save time; after a change to the stories the others have to find the bug."""
 
