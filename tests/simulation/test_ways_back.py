@@ -463,7 +463,7 @@ def _key_alone(row: bytes) -> bytes:
 
 _MUTANTS: dict[str, tuple[int, object, str, object]] = {
     "kept answers trust half a revision": (
-        79, KeyValueStore, "is_unchanged_since", _trust_half_a_revision,
+        20476, KeyValueStore, "is_unchanged_since", _trust_half_a_revision,
     ),
     "a revision has more changes than it can count": (
         0, KeyValueStore, "_new_deletion_ids", _count_round,
