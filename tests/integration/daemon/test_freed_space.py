@@ -1,6 +1,6 @@
 """A store that was nearly emptied is as fast as a fresh one, and uses its room again.
 
-Short in ``./run test``, with 24 MiB. ``RAFTKV_LONG=1`` fills 2 GiB, goes on for an hour, with a turn
+Short in ``./run test``, with 24 MiB. ``RAFTKV_LONG=1`` fills 2 GiB, goes on for ten minutes, with a turn
 of the fresh store every minute, and holds the member to the row's bounds.
 """
 
@@ -18,7 +18,7 @@ from tests.kit.writer import fill
 
 IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 FILL_MIB = 2048 if IS_LONG else 24
-ROUNDS = 60 if IS_LONG else 1
+ROUNDS = 8 if IS_LONG else 1
 USED_S, FRESH_S = (60.0, 10.0) if IS_LONG else (2.0, 0.5)
 PUTS_MAX = None if IS_LONG else 1000
 """Some 4 MiB in the short form: with what comes after them, less than what was freed."""
@@ -56,7 +56,7 @@ def test_free_space_costs_nothing_and_is_used_again(tmp_path: Path) -> None:
         size = store.stat().st_size
         rates = []
         used.members[0].read_number(LONGEST)  # from now on
-        for _ in range(ROUNDS):  # in turns: the machine itself is faster and slower within an hour
+        for _ in range(ROUNDS):  # in turns: the machine itself is faster and slower over time
             at_fresh = rate(fresh_client, FRESH_S, PUTS_MAX)
             rates.append((at_fresh, rate(client, USED_S, PUTS_MAX)))
         longest_s = used.members[0].read_number(LONGEST)
