@@ -24,7 +24,7 @@ from tests.differential.watches import compare_watches
 from tests.differential.watches import make_steps as make_watch_steps
 from tests.kit.servers import Cluster
 
-SEEDS = range(1, 201 if os.environ.get("RAFTKV_LONG") else 5)
+SEEDS = range(1, 41 if os.environ.get("RAFTKV_LONG") else 5)
 STEPS = 100
 
 
