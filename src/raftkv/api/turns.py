@@ -15,6 +15,14 @@ T = TypeVar("T")
 _LOG: Final = logging.getLogger("raftkv.turns")
 
 
+def choose_pause_s(waited_s: float) -> float:
+    """Return when to look again at a client that has taken nothing for so long.
+
+    A fast client drains its buffer within a millisecond. A longer pause would limit its throughput.
+    """
+    return min(max(waited_s, 0.001), 0.02)
+
+
 class TurnQueue(Generic[T]):
     """What clients wait for: each one's in order, and one client after another."""
 

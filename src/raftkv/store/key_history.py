@@ -15,6 +15,8 @@ from collections.abc import Callable, Container, Iterable
 from etcdwire.changes.rows import REVISION_SHIFT, key_of, origin_of
 from etcdwire.protobuf import encode_varint
 
+_KEY_HEADS = [b"\x0a%c" % size for size in range(128)]
+
 
 def visible_at(history: list[int], revision: int) -> int:
     """The row id of a key at a revision (0: now), 0 when it does not exist then."""
@@ -111,16 +113,18 @@ def encode_key_rows(
     A row stays empty unless it is the newest of a short key without a lease.
     """
     rows = []
-    for key, row_id in zip(keys, row_ids, strict=True):
-        history = index[key]
+    known, numbers = (0, 0, 0), b""  # the keys of one transaction often share their numbers
+    for key, row_id, history in zip(keys, row_ids, map(index.__getitem__, keys), strict=True):
         if history[-1] != row_id or key in leased or len(key) > 127:
             rows.append(b"")
             continue
-        created, version, main = history[0], history[1], row_id >> REVISION_SHIFT
-        modified = encode_varint(main)
-        if created == main and version == 1:
-            rows.append(b"\x0a%c%b\x10%b\x18%b\x20\x01" % (len(key), key, modified, modified))
-        else:
-            numbers = encode_varint(created), modified, encode_varint(version)
-            rows.append(b"\x0a%c%b\x10%b\x18%b\x20%b" % (len(key), key, *numbers))
+        present = created, main, version = history[0], row_id >> REVISION_SHIFT, history[1]
+        if present != known:
+            known, modified = present, encode_varint(main)
+            if created == main and version == 1:
+                numbers = b"\x10%b\x18%b\x20\x01" % (modified, modified)
+            else:
+                parts = encode_varint(created), modified, encode_varint(version)
+                numbers = b"\x10%b\x18%b\x20%b" % parts
+        rows.append(_KEY_HEADS[len(key)] + key + numbers)
     return rows

@@ -28,12 +28,12 @@ from raftkv.api.calls import (
     when_current,
 )
 from raftkv.api.host import Host
+from raftkv.api.turns import choose_pause_s
 from raftkv.auth import policy
 from raftkv.store.range_walk import walk
 from raftkv.store.ranges import has_revision_filters
 from raftkv.store.txn import check_range
 
-RETRY_S: Final = 0.01
 STALLED_S: Final = 60.0
 """A client that takes nothing for so long loses its answer: the store keeps all that it is to show."""
 
@@ -122,8 +122,9 @@ class _Sending:
                 self.abort()
             return
         if sink.pending_bytes() > limits.PENDING_BYTES:
-            self.waited_s += RETRY_S
-            self.host.call_later(RETRY_S, self.step)
+            pause_s = choose_pause_s(self.waited_s)
+            self.waited_s += pause_s
+            self.host.call_later(pause_s, self.step)
             return
         self.waited_s = 0.0
         piece = next(self.pieces, None)

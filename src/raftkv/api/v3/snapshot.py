@@ -21,13 +21,13 @@ from raftkv.api import limits
 from raftkv.api.access import Caller, identify
 from raftkv.api.calls import OutStream, StreamHandler, make_header
 from raftkv.api.host import Host, SnapshotSource
+from raftkv.api.turns import choose_pause_s
 from raftkv.api.versions import STORAGE_VERSION
 from raftkv.auth.state import ROOT
 from raftkv.replica.effects import Rejected
 from raftkv.replica.state.standby import COPY_INCOMPLETE, Phase
 from raftkv.values import NO_MEMBER
 
-RETRY_S: Final = 0.02
 PENDING_BYTES: Final = 1 << 20
 UNREAD_MAX_S: Final = 600
 """Each call keeps a copy of the store on the disk: backup jobs that hang would fill it."""
@@ -132,8 +132,9 @@ class SnapshotStream(StreamHandler):
             return
         if stream.pending_bytes() > PENDING_BYTES:
             if unread_s < UNREAD_MAX_S:
-                again = partial(self._pump, source, left_bytes, unread_s + RETRY_S)
-                self._host.call_later(RETRY_S, again)
+                pause_s = choose_pause_s(unread_s)
+                again = partial(self._pump, source, left_bytes, unread_s + pause_s)
+                self._host.call_later(pause_s, again)
             else:
                 source.close()
                 stream.finish(ApiError(Code.UNAVAILABLE, UNREAD))

@@ -17,6 +17,7 @@ from raftkv.api.access import Caller
 from raftkv.api.audit.calls import audit
 from raftkv.api.audit.lines import NO_SENDER
 from raftkv.api.services import RANGE_PATH
+from raftkv.api.turns import choose_pause_s
 from raftkv.api.v3 import large_ranges
 from raftkv.api.v3.large_ranges import RangeStream
 from raftkv.server.protocols.grpc_calls import UnaryCall
@@ -247,7 +248,7 @@ def test_who_stops_taking_altogether_loses_the_answer_and_pins_nothing() -> None
     call.receive(encode(m.RangeRequest(b"k", b"l")))
     big = [b"x" * limits.PENDING_BYTES * 2]
     stream.sent += big
-    for _ in range(int(large_ranges.STALLED_S / large_ranges.RETRY_S) + 50):
+    for _ in range(int(large_ranges.STALLED_S / choose_pause_s(1)) + 50):
         member.run_later()
     assert stream.error is not None
     assert not member.machine.kv._held
