@@ -17,6 +17,7 @@ from kvclient import Client, RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_begin
 from kvclient.archive.folder import History, list_spans
+from kvclient.archive.histories import Evidence, compare_histories
 from kvclient.archive.phases import read_part
 from kvclient.archive.recognition import has_other_keys
 from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
@@ -202,9 +203,9 @@ def demand_same(
         if not has_id or error.code != Code.PERMISSION_DENIED:
             raise
         here = newest
+    archive = Evidence(revision=last, content=newest)
     if (
-        is_behind
-        or here != newest
+        compare_histories(archive, Evidence(revision=header.revision, content=here)).is_forked
         or not (newest or has_id or read_part(client).promoted_at == last)
         or has_other_keys(client, folder, until=last)
         or has_other_keys(client, folder, lambda key: is_within(key, *span), last)

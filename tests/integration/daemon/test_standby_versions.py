@@ -79,7 +79,7 @@ def test_a_released_standby_takes_over_from_this_version(released: str, tmp_path
 
 @pytest.mark.parametrize("is_charm", [False, True], ids=["raftkvctl", "charm"])
 @pytest.mark.parametrize("is_released", [True, False], ids=["released", "new"])
-def test_a_promotion_succeeds_although_the_lookout_completes_it(
+def test_a_promotion_succeeds_although_the_poller_completes_it(
     released: str,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
