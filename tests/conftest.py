@@ -40,6 +40,20 @@ def _no_open_write() -> Iterator[None]:
         pytest.fail("a write transaction of LMDB was left open: close its environment")
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _free_disk(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[None]:
+    """Remove the data of a module's shared members: each has preallocated 80 MB."""
+    base, failures = tmp_path_factory.getbasetemp(), request.session.testsfailed
+    before = set(base.iterdir())
+    yield
+    if request.session.testsfailed == failures:
+        for folder in set(base.iterdir()) - before:
+            for data in list(folder.glob("*/member")):
+                shutil.rmtree(data, ignore_errors=True)
+
+
 def _machines_problem() -> str:
     """Machines are this host's, unless a real Juju comes first in PATH."""
     found = shutil.which("juju")
