@@ -18,7 +18,7 @@ from typing import Any
 
 from etcdwire import messages as m
 from etcdwire import messages_lock as ml
-from etcdwire.errors import Code
+from etcdwire.errors import Code, RequestError
 from etcdwire.http import frames as f
 from etcdwire.http import grpc
 from etcdwire.http.hpack import Decoder, HpackError, encode_headers
@@ -207,7 +207,8 @@ def _calls(raw: bytes) -> None:
             else:
                 if method not in opened:
                     opened[method] = STREAMS[method - len(UNARY)](member, Stream(), Caller())
-                opened[method].receive(message)
+                with suppress(RequestError):  # the dispatcher ends the stream with it
+                    opened[method].receive(message)
         member.deliver()
         at = end
 

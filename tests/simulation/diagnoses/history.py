@@ -18,6 +18,7 @@ from etcdwire.messages import AlarmType
 from etcdwire.own_services.standby import STOP_MARK
 from raftkv.api.admission import Mode
 from raftkv.api.measures.counters import Metrics
+from raftkv.api.services import new_method_counters
 from raftkv.server.peers.peers import Peers
 from raftkv.server.samples import recorder
 from raftkv.server.samples.machine import MachineCounters
@@ -122,7 +123,7 @@ class Member:
     def __init__(self, history: History, member_id: int) -> None:
         self.history, self.member_id = history, member_id
         self.recorder: SteppedRecorder | None = None
-        self.metrics: Any = Metrics()
+        self.metrics: Any = Metrics(new_method_counters())
         self.faults: dict[str, float] = {}
         """The size of each that it has now."""
         self.led_s: list[float] = []
@@ -137,6 +138,7 @@ class Member:
             alarms=Alarms(),
             kv=SimpleNamespace(revision=1, compact_revision=0),
             tree=SimpleNamespace(index=0),
+            counts_v2={},
             hub=SimpleNamespace(watchers_count=0),
             standby=SimpleNamespace(number=0, promoted_at=0),
         )
@@ -192,7 +194,7 @@ class Member:
             return
         vars(recorder).update(time=self, AcceptMetrics=self, read_counters=self.read_counters)
         if self.recorder is None:
-            self.metrics, self.leader_id, self.writing_s = Metrics(), 0, 0.0
+            self.metrics, self.leader_id, self.writing_s = Metrics(new_method_counters()), 0, 0.0
             self.recorder = SteppedRecorder(self, history.folder / f"m{self.member_id}")
         self.mode = Mode.DISK_FULL if "full disk" in faults else Mode.NORMAL
         self.cpu_s += STEP_S * (0.9 if {"handshakes", "catching up"} & faults.keys() else 0.02)
