@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from localjuju.machines.nspawn import missing_prerequisites
 from tests.kit.held_mutexes import holds_robust_mutex
+from tests.kit.sweeps import IS_LONG
 from tests.parts import PARTS, find_part, is_long_only
 
 settings.register_profile(
@@ -26,7 +27,6 @@ os.environ.pop("PYTHONUNBUFFERED", None)  # it would hide a line that a program 
 SHOWN_LINES = 30
 """Of a failure, at once: its end, where the exception stands."""
 
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 OWN_JUJU = Path(sys.executable).with_name("juju")
 
 

@@ -7,7 +7,6 @@ Longer: ``PYTHONPATH=src:. .venv/bin/python -m tests.differential --seeds 1000``
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -23,8 +22,9 @@ from tests.differential.surface_comparison import compare_surface
 from tests.differential.watches import compare_watches
 from tests.differential.watches import make_steps as make_watch_steps
 from tests.kit.servers import Cluster
+from tests.kit.sweeps import SWEEP
 
-SEEDS = range(1, 41 if os.environ.get("RAFTKV_LONG") else 5)
+SEEDS = range(1, 3 * SWEEP + 1)
 STEPS = 100
 
 

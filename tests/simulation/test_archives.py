@@ -10,7 +10,6 @@ ends early a gap was reported, and a time gives the revision of that time. Plant
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -27,8 +26,9 @@ from kvclient.archive.collector import SILENT_S, Collector, Look
 from kvclient.archive.folder import History
 from kvclient.archive.passes import Passes
 from raftkvctl.past.archived import Continuation
+from tests.kit.sweeps import SWEEP
 
-SEEDS = 400 if os.environ.get("RAFTKV_LONG") else 60
+SEEDS = 30 * SWEEP
 LEASES_LEFT_OPEN = (411, 1013, 1807, 2082)
 MUTANT_SEEDS = 60
 STEPS = 400

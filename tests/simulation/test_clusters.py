@@ -1,4 +1,4 @@
-"""Whole clusters under faults. ``SIMULATION_SEEDS=1000`` runs more; ``./run simulate`` shows more.
+"""Whole clusters under faults. ``./run simulate`` tries other seeds and shows more.
 
 A failing seed prints its story; ``./run simulate --seeds 1 --seed S`` replays it exactly.
 """
@@ -12,11 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.kit.sweeps import SWEEP
 from tests.simulation.clusters.cluster import FAULTS_MIN, OPERATIONS_MIN, SeedReport
 from tests.simulation.clusters.mutants import MUTANTS
 from tests.simulation.clusters.run_seed import Failure, run_seed
 
-SEEDS = int(os.environ.get("SIMULATION_SEEDS", "20"))
+SEEDS = 10 * SWEEP
 CHUNK = 5
 _ROOT = Path(__file__).parents[2]
 _REGRESSIONS = [

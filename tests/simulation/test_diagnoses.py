@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from itertools import pairwise
 from pathlib import Path
@@ -20,9 +19,10 @@ from raftkvctl.cluster.diagnosing import (
     select_problems,
 )
 from raftkvctl.cluster.diagnosis import GAP_MS, Problem
+from tests.kit.sweeps import SWEEP
 from tests.simulation.diagnoses.history import EPOCH_S, STILL, UNHEARD, Fault, History, plant
 
-SEEDS = int(os.environ.get("DIAGNOSIS_SEEDS", "2000" if os.environ.get("RAFTKV_LONG") else "60"))
+SEEDS = 30 * SWEEP
 SAMPLE_S = 7
 """An interval, and the longest turn that may end it."""
 AWAY = STILL | UNHEARD

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
 from collections.abc import Iterator
 
 import pytest
 
 from raftkv.raft.core import RaftCore
+from tests.kit.sweeps import SWEEP
 from tests.simulation.clusters.cluster import Cluster
 from tests.simulation.clusters.mutants import planted
 from tests.simulation.clusters.world import MILLISECOND, SECOND, Violation, World
@@ -99,9 +99,8 @@ def check(seed: int, members: int, cut: Cut) -> None:
     cluster.clients.check_answers()
 
 
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 THREE = [cut for cut in three_members() if has_hub(3, cut)]
-FIVE = [cut for cut in five_members(200 if IS_LONG else 3) if has_hub(5, cut)]
+FIVE = [cut for cut in five_members(3 * SWEEP) if has_hub(5, cut)]
 
 
 def name_of(cut: Cut) -> str:
@@ -110,7 +109,7 @@ def name_of(cut: Cut) -> str:
 
 @pytest.mark.parametrize("cut", THREE, ids=name_of)
 def test_three_members(cut: Cut) -> None:
-    for seed in range(1, 11 if IS_LONG else 2):
+    for seed in range(1, SWEEP + 1):
         check(seed, 3, cut)
 
 

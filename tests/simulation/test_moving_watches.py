@@ -9,7 +9,6 @@ client knows, nor one whose events are still to come.
 
 from __future__ import annotations
 
-import os
 import random
 
 import pytest
@@ -28,8 +27,9 @@ from tests.kit.one_member import OneMember
 from tests.kit.rows import DictRows
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.slow_stream import SlowStream
+from tests.kit.sweeps import SWEEP
 
-SEEDS = 200 if os.environ.get("RAFTKV_LONG") else 30
+SEEDS = 15 * SWEEP
 MUTANT_SEEDS = 30
 STEPS = 800
 MEMBERS = 3

@@ -8,7 +8,6 @@ was restored; in the end it must have the same rows. Planted bugs must be found.
 
 from __future__ import annotations
 
-import os
 import random
 from collections.abc import Callable
 
@@ -38,8 +37,9 @@ from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.hashes import KeyValueHash
 from tests.kit.one_member import OneMember, new_machine
 from tests.kit.slow_stream import SlowStream
+from tests.kit.sweeps import SWEEP
 
-SEEDS = 300 if os.environ.get("RAFTKV_LONG") else 40
+SEEDS = 20 * SWEEP
 MUTANT_SEEDS = 60
 STEPS = 500
 MEMBERS = 3

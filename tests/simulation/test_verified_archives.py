@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import random
 from pathlib import Path
 
@@ -23,8 +22,9 @@ from raftkv.bbolt.writer import write_database
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.source import database_bytes
 from raftkvctl.__main__ import run
+from tests.kit.sweeps import SWEEP
 
-SEEDS = 1000 if os.environ.get("RAFTKV_LONG") else 40
+SEEDS = 20 * SWEEP
 OWN_WAYS = (53, 83)
 """Seeds in which a snapshot leads through other segments than the folder's beginning does."""
 LAST = 10

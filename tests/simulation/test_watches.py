@@ -9,7 +9,6 @@ progress request must come behind all events up to its revision. Planted bugs mu
 
 from __future__ import annotations
 
-import os
 import random
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
@@ -31,8 +30,9 @@ from raftkv.watch.hub import Delivery, Watcher, WatchHub
 from tests.kit.one_member import OneMember, Stream
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.slow_stream import SlowStream
+from tests.kit.sweeps import SWEEP
 
-SEEDS = 40 if os.environ.get("RAFTKV_LONG") else 15
+SEEDS = 5 * SWEEP
 STEPS = 1500
 MUTANT_SEEDS = 20
 NEVER = (REVISION_END, 2 * REVISION_END, (1 << 63) - 1)

@@ -8,7 +8,6 @@ snapshots while they run. All are defragmented, and their disks fill. Planted bu
 
 from __future__ import annotations
 
-import os
 import random
 import shutil
 from collections import defaultdict
@@ -51,9 +50,10 @@ from tests.kit.entries import Entries, hash_of, whole_state_of
 from tests.kit.one_member import OneMember
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.kit.stored_member import Entry, StoredMember, load_files
+from tests.kit.sweeps import SWEEP
 from tests.kit.ways_back import SPOOLS
 
-SEEDS = int(os.environ.get("WAYS_BACK_SEEDS", "200" if os.environ.get("RAFTKV_LONG") else "15"))
+SEEDS = 10 * SWEEP
 MUTANT_SEEDS = 100
 STEPS = 150
 KEYS = [b"%c%02d" % (letter, number) for letter in b"abc" for number in range(12)]

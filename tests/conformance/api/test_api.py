@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from collections.abc import Iterator
 from typing import Any
@@ -11,10 +10,11 @@ import pytest
 
 from tests.conformance.api import runner
 from tests.kit.servers import Cluster, command_of
+from tests.kit.sweeps import IS_LONG
 
 V2_ENGINES = ["raftkv", "etcd"]
 V3_ENGINES = ["raftkv", "newest"]
-GRPC_ENGINES = V3_ENGINES if os.environ.get("RAFTKV_LONG") else ["raftkv"]
+GRPC_ENGINES = V3_ENGINES if IS_LONG else ["raftkv"]
 """The record is etcd's own; that it says the same over gRPC is looked at in the long tests."""
 FLAGS = ("--bcrypt-cost", "4")
 RECORDED_FROM = {"etcd": "3.4.23", "newest": "3.7.4"}

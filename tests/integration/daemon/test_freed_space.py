@@ -6,7 +6,6 @@ of the fresh store every minute, and holds the member to the row's bounds.
 
 from __future__ import annotations
 
-import os
 import random
 import time
 from pathlib import Path
@@ -14,9 +13,9 @@ from statistics import median
 
 from kvclient import Client
 from tests.kit.servers import Cluster
+from tests.kit.sweeps import IS_LONG
 from tests.kit.writer import fill
 
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 FILL_MIB = 2048 if IS_LONG else 24
 ROUNDS = 8 if IS_LONG else 1
 USED_S, FRESH_S = (60.0, 10.0) if IS_LONG else (2.0, 0.5)

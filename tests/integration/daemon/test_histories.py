@@ -20,9 +20,10 @@ from tests.kit.histories import EventCollector, HistoryClient
 from tests.kit.linearizability import find_violation
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Process
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
-SECONDS = float(os.environ.get("FAULT_SECONDS", "120" if os.environ.get("RAFTKV_LONG") else "10"))
+SECONDS = float(os.environ.get("FAULT_SECONDS", "120" if IS_LONG else "10"))
 CLIENTS = 5
 KEYS = 4
 

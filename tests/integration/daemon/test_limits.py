@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import resource
 import socket
 import urllib.error
@@ -32,9 +31,10 @@ from tests.conformance.api.runner import Server
 from tests.kit.authority import Authority
 from tests.kit.odd_encodings import hide_nesting
 from tests.kit.servers import Cluster, free_ports, is_healthy
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
-SILENT_CLIENTS = 10_000 if os.environ.get("RAFTKV_LONG") else 1000
+SILENT_CLIENTS = 10_000 if IS_LONG else 1000
 SILENT_CLIENT_BYTES_MAX = (50 << 20) // 10_000
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import base64
 import http.client
-import os
 import subprocess
 import sys
 import time
@@ -23,11 +22,11 @@ from etcdwire import messages_auth as ma
 from etcdwire.protobuf import encode
 from kvclient import Client, LoginError, RequestError
 from tests.kit.servers import Cluster
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import TimedWriter, p99
 
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 CONNECTIONS = 100 if IS_LONG else 4
 LOGINS_EACH = 100 if IS_LONG else 25
 ROUNDS, SPAN_S = (5, 8.0) if IS_LONG else (1, 1.0)

@@ -7,7 +7,6 @@ bytes, and prints how late the leader's timers were.
 from __future__ import annotations
 
 import json
-import os
 import random
 import time
 import urllib.error
@@ -24,9 +23,9 @@ from etcdwire.protobuf import encode
 from kvclient import Client, RequestError
 from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
+from tests.kit.sweeps import IS_LONG
 from tests.kit.writer import TimedWriter
 
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 KEYS = 1_000_000 if IS_LONG else 5_000
 PER_TXN = 128
 LARGE_VALUES = 2000 if IS_LONG else 50

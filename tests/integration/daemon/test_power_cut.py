@@ -29,6 +29,7 @@ from raftkv.server.trust.contexts import load_contexts
 from tests.integration.daemon.test_restore import make_snapshot
 from tests.kit.power_cut import CALLS, DiskImage, read_trace
 from tests.kit.servers import SOURCES, Process, free_ports, is_healthy
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
 WAYS = ("nothing", "everything", "some", "torn")
@@ -157,7 +158,7 @@ def read_row(row: bytes) -> tuple[bytes, bytes]:
 
 
 def test_nothing_acknowledged_is_lost(recorded: Recorded, tmp_path: Path) -> None:
-    cut_everywhere(recorded, tmp_path, 1 if os.environ.get("RAFTKV_LONG") else 47)
+    cut_everywhere(recorded, tmp_path, 1 if IS_LONG else 47)
 
 
 def cut_everywhere(recorded: Recorded, tmp_path: Path, stride: int) -> None:

@@ -15,12 +15,13 @@ from raftkv.log.wal import read_log
 from tests.integration.daemon.test_power_cut import traced
 from tests.kit.power_cut import DiskImage, read_trace
 from tests.kit.servers import ROOT, SOURCES
+from tests.kit.sweeps import SWEEP
 
 pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
 WAYS = ("nothing", "some", "torn", "torn")
 
 
-@pytest.mark.parametrize("seed", range(20 if os.environ.get("RAFTKV_LONG") else 2))
+@pytest.mark.parametrize("seed", range(2 * SWEEP))
 def test_a_log_opens_with_all_that_was_synced(tmp_path: Path, seed: int) -> None:
     root, trace, target = tmp_path / "log", tmp_path / "trace", tmp_path / "cut"
     subprocess.run(

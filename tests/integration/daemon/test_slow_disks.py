@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import shutil
 import signal
 import subprocess
@@ -18,11 +17,11 @@ import pytest
 from kvclient import Client, KvClientError
 from tests.integration.daemon.test_faults import leader_of
 from tests.kit.servers import Cluster, Process
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 GIVEN_AWAY_S = 3.0 if IS_LONG else 20.0
 WRITES = 3000 if IS_LONG else 300
 SLOW_S = 600.0 if IS_LONG else 0.0

@@ -19,11 +19,11 @@ from etcdwire.protobuf import decode, encode
 from kvclient import Client
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import MIB, p99
 
-IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 WATCHES, PUTS = 1000, 200
 ROWS = 1000
 SLOW_CLIENTS = 10

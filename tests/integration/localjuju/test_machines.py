@@ -17,12 +17,13 @@ import pytest
 from localjuju.machines.nspawn import missing_prerequisites
 from localjuju.paths import state_tag
 from tests.integration.localjuju.conftest import JUJU, pack
+from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
 MACHINES = 5
-START_S = 5.0 if os.environ.get("RAFTKV_LONG") else 60.0
+START_S = 5.0 if IS_LONG else 60.0
 HOOKS = "/var/lib/juju/agents/unit-barge-{}/events"
 
 

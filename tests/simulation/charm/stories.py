@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import ops
 
 from etcd_charm.reconcile.relations import bags
+from tests.kit.sweeps import SWEEP
 from tests.simulation.charm.actors import AppBag
 from tests.simulation.charm.typist import (
     LONG_S,
@@ -18,7 +19,7 @@ from tests.simulation.charm.typist import (
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.conftest import DECLARED
 
-SEEDS = int(os.environ.get("TYPING_SEEDS", "300" if os.environ.get("RAFTKV_LONG") else "16"))
+SEEDS = 8 * SWEEP
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
 CALM_STEPS = 600
 TYPED = 10

@@ -38,9 +38,10 @@ from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
+from tests.kit.sweeps import SWEEP
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
 
-SEEDS = 60
+SEEDS = 20 * SWEEP
 STEPS = 25
 KEPT = 3
 POINTS = 8

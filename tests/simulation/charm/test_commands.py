@@ -1,6 +1,6 @@
 """Two commands in a row, at any moment, on one to five units: no acknowledged write is lost.
 
-Replay one story with CHARM_SEED=n; CHARM_SEEDS=n tells more of them.
+Replay one story with CHARM_SEED=n.
 """
 
 import itertools
@@ -14,13 +14,14 @@ from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.leaving import Farewell, LeaveDecision, decide_leave
 from etcd_charm.cluster.members.restore import GATHER_S
+from tests.kit.sweeps import SWEEP
 from tests.simulation.charm.machines import Rules
 from tests.simulation.charm.operator import COMMANDS, Operator
 from tests.simulation.charm.test_convergence import explain, is_converged, settle
 from tests.simulation.charm.world import World
 
 PAIRS = tuple(itertools.product(COMMANDS, repeat=2))
-STORIES = int(os.environ.get("CHARM_SEEDS", str(len(PAIRS) * 5)))
+STORIES = len(PAIRS) * 5 * SWEEP
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
 BATCH = 40
 

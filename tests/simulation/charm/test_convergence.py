@@ -12,10 +12,11 @@ from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.members.rollout import is_alone
 from etcd_charm.cluster.status import describe
+from tests.kit.sweeps import SWEEP
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.world import World
 
-SEEDS = int(os.environ.get("CHARM_SEEDS", "150"))
+SEEDS = 100 * SWEEP
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
 STORMY_STEPS = 150
 CALM_STEPS = 4000

@@ -2,7 +2,7 @@
 
 Stories of `test_convergence` have a little of everything. Here operators rotate authorities beside
 restores, switch TLS and users on and off beside failing hooks, or remove all units but one.
-Replay a story with CHARM_SEED=n; STORM_SEEDS=n tells more of them.
+Replay a story with CHARM_SEED=n.
 """
 
 import os
@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.kit.sweeps import SWEEP
 from tests.simulation.charm.test_convergence import (
     can_be_rebuilt,
     can_lose_one,
@@ -21,7 +22,7 @@ from tests.simulation.charm.test_convergence import (
 )
 from tests.simulation.charm.world import World
 
-SEEDS = int(os.environ.get("STORM_SEEDS", "50"))
+SEEDS = 25 * SWEEP
 FIRST = int(os.environ.get("CHARM_SEED", "0"))
 FAILED_ONCE = (58, 268, 335, 446, 488, 573, 74146)
 RATES = (0.0, 0.005, 0.02, 0.05)

@@ -3,7 +3,7 @@
 A seed is one story of the whole charm on one to three units, beside a client that writes. At its end
 the operator resets all options and resumes all members: then the cluster has to be healthy. Further
 stories have certificates that count, and a related authority: see `authority_stories`.
-CHARM_SEED=n replays one story; TYPING_SEEDS=n tells more of them.
+CHARM_SEED=n replays one story.
 """
 
 from pathlib import Path

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from functools import partial
 from itertools import count
 
@@ -16,9 +15,10 @@ from raftkv.replication.proposals import NotAppliedError, propose
 from raftkv.replication.raftkvd_stop import UnconfirmedError
 from raftkv.replication.standby import Standby
 from raftkv.replication.state import Stage
+from tests.kit.sweeps import SWEEP
 from tests.simulation.promotions.races import run_race
 
-SEEDS = 6000 if os.environ.get("RAFTKV_LONG") else 60
+SEEDS = 60 * SWEEP
 MUTANT_SEEDS = 10_000
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from functools import cache, partial
 from typing import Any
@@ -24,11 +23,12 @@ from raftkv.replication.proposals import (
     list_client_urls,
 )
 from raftkv.replication.source import Source
+from tests.kit.sweeps import SWEEP
 from tests.simulation.promotions.world import (
     World,
 )
 
-SEEDS = 2000 if os.environ.get("RAFTKV_LONG") else 40
+SEEDS = 40 * SWEEP
 MUTANT_SEEDS = 300
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 
 import pytest
 from hypothesis import given, settings
@@ -15,6 +14,7 @@ from etcdwire.messages_auth import AuthUserAddRequest
 from etcdwire.protobuf import encode
 from etcdwire.texts.json_v2 import format_time
 from etcdwire.texts.json_v3 import DocumentSplitter, JsonError, from_json, loads, read_document
+from tests.kit.sweeps import SWEEP
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(),
@@ -23,7 +23,7 @@ VALUES = st.recursive(
 )
 
 
-@settings(max_examples=100 if os.environ.get("RAFTKV_LONG") else 20)
+@settings(max_examples=20 * SWEEP)
 @given(
     st.lists(st.dictionaries(st.text(), VALUES), max_size=4),
     st.integers(1, 40),

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import math
-import os
 import random
 
 import pytest
 
 from tests.kit.linearizability import Kind, Operation, find_violation
+from tests.kit.sweeps import SWEEP
 
 UNKNOWN = math.inf
 
@@ -31,7 +31,7 @@ def compare(expected: str | None, began: float, *, holds: bool) -> Operation:
     return Operation("x", Kind.COMPARE, began, began + 1, None, expected, holds)
 
 
-SEEDS = range(20 if os.environ.get("RAFTKV_LONG") else 8)
+SEEDS = range(4 * SWEEP)
 GOOD = {
     "comparisons": [
         compare(None, 0, holds=True), write("1", 2, 3), compare("1", 4, holds=True),

@@ -4,7 +4,6 @@ The commands take away what hooks, tools and agents are holding at that moment: 
 force, in the middle of a hook), machines, relations, applications, storage.
 """
 
-import os
 import random
 import re
 import threading
@@ -14,10 +13,11 @@ import pytest
 
 from localjuju.records.entities import Records
 from tests.kit.plain_model import Lab
+from tests.kit.sweeps import SWEEP
 
 CHARMS = Path(__file__).parent / "charms"
 BARGE = CHARMS / "barge"
-SEEDS = 150 if os.environ.get("RAFTKV_LONG") else 3
+SEEDS = 3 * SWEEP
 STEPS = 60
 UNITS_MAX = 6
 REST_S = 90.0  # dozens of hooks are owed, and the processors may be busy with other things

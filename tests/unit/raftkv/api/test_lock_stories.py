@@ -6,7 +6,6 @@ hears late that its caller has left.
 
 from __future__ import annotations
 
-import os
 import random
 from collections import defaultdict
 from collections.abc import Callable
@@ -22,8 +21,9 @@ from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.codecs.commands import CommandKind, encode_compact, encode_grant
 from raftkv.replica.effects import Rejected, Rejection
 from tests.kit.one_member import METHODS, Answer, OneMember
+from tests.kit.sweeps import SWEEP
 
-STORIES = 200 if os.environ.get("RAFTKV_LONG") else 50
+STORIES = 25 * SWEEP
 STEPS = 300
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 from dataclasses import replace
 from pathlib import Path
@@ -21,9 +20,10 @@ from raftkv.server.samples.times import MARGIN, SLOTS, RevisionTimes
 from raftkvctl.options import Options
 from raftkvctl.past import noted_times
 from raftkvctl.past.noted_times import SKEW_S, MemberTimes, NotedTimes, find_agreed
+from tests.kit.sweeps import SWEEP
 
 NOON = 1_800_000_000
-SEEDS = range(40 if os.environ.get("RAFTKV_LONG") else 8)
+SEEDS = range(5 * SWEEP)
 
 
 class Member:

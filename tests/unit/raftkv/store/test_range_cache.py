@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 
 from etcdwire.messages import KeyValue, RangeRequest, RangeResponse, SortTarget
@@ -12,6 +11,7 @@ from raftkv.store.limits import CACHE_BYTES_MAX
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.range_cache import RangeCache
 from raftkv.store.ranges import answer_range
+from tests.kit.sweeps import SWEEP
 
 REQUESTS = [
     RangeRequest(b"a/", b"a0"),
@@ -46,7 +46,7 @@ def test_kept_answers_are_true_and_serve() -> None:
         put(store, b"a/%d" % number)
         put(store, b"b/%d" % number)
     kept = 0
-    steps = 2000 if os.environ.get("RAFTKV_LONG") else 600
+    steps = 600 * SWEEP
     for _ in range(steps):
         if chance.random() < 0.1:
             store.begin()
