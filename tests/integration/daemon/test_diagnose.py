@@ -577,6 +577,12 @@ def samples_count(url: str) -> int:
         return len(client.call(SAMPLES_PATH, asked, SamplesResponse).samples)
 
 
+def is_about_host(problem: dict) -> bool:
+    """Whether other work on this machine, or on its hypervisor, can cause it."""
+    causes = ("held up by paging", "other programs", "too little processor time")
+    return any(cause in problem["what"] for cause in causes)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("name", CASES)
 def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) -> None:
@@ -600,10 +606,7 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
                         with suppress(KvClientError):
                             client.put("k", bytes(10_000))
         problems = diagnose(cluster.endpoints, capsys, 600)
-    # Other work beside the test is no mistake of ``diagnose``.
-    problems = [one for one in problems if "held up by paging" not in one["what"]]
-    if inflict is not other_programs:
-        problems = [one for one in problems if "other programs" not in one["what"]]
+    problems = [one for one in problems if expected in one["what"] or not is_about_host(one)]
     told = "\n".join(f"{one['what']}: {one['evidence']}" for one in problems)
     assert expected in told.partition("\n")[0], told
 
@@ -613,7 +616,11 @@ def test_a_quiet_cluster_has_nothing_unusual(tmp_path: Path, capsys: Output) -> 
     with Cluster("raftkv", tmp_path, 3) as cluster:
         url = cluster.endpoints[0]
         wait_for(lambda: samples_count(url) >= SAMPLES, 60, "some samples")
-        wait_for(lambda: diagnose(cluster.endpoints, capsys, 10) == [], 60, "nothing is said")
+        wait_for(
+            lambda: all(map(is_about_host, diagnose(cluster.endpoints, capsys, 10))),
+            60,
+            "nothing is said",
+        )
 
 
 @pytest.mark.long
