@@ -1,8 +1,4 @@
-"""A store that was nearly emptied is as fast as a fresh one, and uses its room again.
-
-Short in ``./run test``, with 24 MiB. ``RAFTKV_LONG=1`` fills 2 GiB, goes on for ten minutes, with a turn
-of the fresh store every minute, and holds the member to the row's bounds.
-"""
+"""A store that was nearly emptied is as fast as a fresh one, and uses its room again."""
 
 from __future__ import annotations
 
@@ -13,23 +9,20 @@ from statistics import median
 
 from kvclient import Client
 from tests.kit.servers import Cluster
-from tests.kit.sweeps import IS_LONG
 from tests.kit.writer import fill
 
-FILL_MIB = 2048 if IS_LONG else 24
-ROUNDS = 8 if IS_LONG else 1
-USED_S, FRESH_S = (60.0, 10.0) if IS_LONG else (2.0, 0.5)
-PUTS_MAX = None if IS_LONG else 1000
-"""Some 4 MiB in the short form: with what comes after them, less than what was freed."""
+FILL_MIB = 2048
+ROUNDS = 12
+ROUND_S = 5.0
 LONGEST = "raftkv_backend_longest_commit_seconds"
 FLAGS = ["--quota-backend-bytes=8589934592"]
 
 
-def rate(client: Client, seconds: float, puts_max: int | None = None) -> float:
+def rate(client: Client) -> float:
     """Puts per second, of values from 1 byte to 1 MiB, small ones more often than large ones."""
     chance = random.Random(1)
     began, count = time.monotonic(), 0
-    while time.monotonic() - began < seconds and count != puts_max:
+    while time.monotonic() - began < ROUND_S:
         size = int(2 ** chance.uniform(0, 20) / (1 if chance.random() < 0.02 else 64)) + 1
         revision = client.put(b"after/%04d" % chance.randrange(1000), bytes(size))
         count += 1
@@ -53,11 +46,9 @@ def test_free_space_costs_nothing_and_is_used_again(tmp_path: Path) -> None:
         client.delete(b"fill/", b"fill/%06d" % (FILL_MIB * 16 * 95 // 100))
         client.compact(client.status().revision, physical=True)
         size = store.stat().st_size
-        rates = []
         used.members[0].read_number(LONGEST)  # from now on
-        for _ in range(ROUNDS):  # in turns: the machine itself is faster and slower over time
-            at_fresh = rate(fresh_client, FRESH_S, PUTS_MAX)
-            rates.append((at_fresh, rate(client, USED_S, PUTS_MAX)))
+        # In turns: the machine itself is faster and slower over time.
+        rates = [(rate(fresh_client), rate(client)) for _ in range(ROUNDS)]
         longest_s = used.members[0].read_number(LONGEST)
         fill(client, b"again/", FILL_MIB * 6 // 10)
         client.compact(client.status().revision, physical=True)
@@ -69,6 +60,5 @@ def test_free_space_costs_nothing_and_is_used_again(tmp_path: Path) -> None:
         f"fresh, {ratio:.2f} in the median of {ROUNDS} rounds; the longest flush took "
         f"{longest_s * 1000:.1f} ms"
     )
-    if IS_LONG:
-        assert ratio >= 0.9
-        assert longest_s <= 0.05
+    assert ratio >= 0.9
+    assert longest_s <= 0.05

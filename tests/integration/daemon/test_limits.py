@@ -1,7 +1,4 @@
-"""Limits that hold: a full store, requests too large, connections that say nothing.
-
-``RAFTKV_LONG=1`` opens 10,000 of these; ``./run test`` a thousand.
-"""
+"""Limits that hold: a full store, requests too large, connections that say nothing."""
 
 from __future__ import annotations
 
@@ -31,10 +28,9 @@ from tests.conformance.api.runner import Server
 from tests.kit.authority import Authority
 from tests.kit.odd_encodings import hide_nesting
 from tests.kit.servers import Cluster, free_ports, is_healthy
-from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
-SILENT_CLIENTS = 10_000 if IS_LONG else 1000
+SILENT_CLIENTS = 10_000
 SILENT_CLIENT_BYTES_MAX = (50 << 20) // 10_000
 
 

@@ -1,7 +1,4 @@
-"""Logins, however many, are nobody else's latency, and v2's passwords cost no hash each.
-
-``RAFTKV_LONG=1`` sends 10,000 logins at once and holds the member to the row's bounds.
-"""
+"""Logins, however many, are nobody else's latency, and v2's passwords cost no hash each."""
 
 from __future__ import annotations
 
@@ -11,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import median
 from urllib.parse import urlsplit
@@ -22,15 +19,14 @@ from etcdwire import messages_auth as ma
 from etcdwire.protobuf import encode
 from kvclient import Client, LoginError, RequestError
 from tests.kit.servers import Cluster
-from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import TimedWriter, p99
 
-CONNECTIONS = 100 if IS_LONG else 4
-LOGINS_EACH = 100 if IS_LONG else 25
-ROUNDS, SPAN_S = (5, 8.0) if IS_LONG else (1, 1.0)
-V2_READS = 5000 if IS_LONG else 200
+CONNECTIONS = 100
+LOGINS_EACH = 100
+ROUNDS, SPAN_S = 5, 8.0
+V2_READS = 5000
 
 
 @pytest.fixture
@@ -106,7 +102,7 @@ def test_many_logins_at_once_delay_nobody(cluster: Cluster) -> None:
     with TimedWriter(leader, username="root", password="rootpw") as writer:
         wait_for(lambda: writer.puts_s, 10, "a first put")
         for _ in range(ROUNDS):
-            with idle_time_used() if IS_LONG else nullcontext():
+            with idle_time_used():
                 before_s.append(p99_of_next_s(writer, SPAN_S))
             with ExitStack() as stack:
                 wires = [
@@ -128,8 +124,7 @@ def test_many_logins_at_once_delay_nobody(cluster: Cluster) -> None:
         f"{CONNECTIONS * LOGINS_EACH} logins: put p99 {before:.1f} ms before, {during:.1f} ms "
         "beside them"
     )
-    if IS_LONG:
-        assert during <= 1.3 * before
+    assert during <= 1.3 * before
 
 
 def test_a_changed_password_needs_no_new_client(cluster: Cluster) -> None:
@@ -175,5 +170,4 @@ def test_v2_passwords_cost_no_hash_per_request(tmp_path: Path) -> None:
         login = "Basic " + base64.b64encode(b"root:rootpw").decode()
         asked = reads_per_s(endpoint, {"Authorization": login})
         print(f"{free:.0f} reads per second without users, {asked:.0f} with a password each")
-        if IS_LONG:
-            assert asked >= 0.5 * free
+        assert asked >= 0.5 * free

@@ -1,8 +1,4 @@
-"""Whatever is asked of a member, its loop goes on: no request makes a leader lose its followers.
-
-Short in ``./run test``, with some thousand keys. ``RAFTKV_LONG=1`` takes a million keys of 256
-bytes, and prints how late the leader's timers were.
-"""
+"""Whatever is asked of a member, its loop goes on: no request makes a leader lose its followers."""
 
 from __future__ import annotations
 
@@ -23,12 +19,11 @@ from etcdwire.protobuf import encode
 from kvclient import Client, RequestError
 from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
-from tests.kit.sweeps import IS_LONG
 from tests.kit.writer import TimedWriter
 
-KEYS = 1_000_000 if IS_LONG else 5_000
+KEYS = 1_000_000
 PER_TXN = 128
-LARGE_VALUES = 2000 if IS_LONG else 50
+LARGE_VALUES = 2000
 LARGE_BYTES = 200 << 10
 LAG_MAX_S = 0.02
 """No turn of the loop takes longer."""
@@ -74,8 +69,7 @@ def test_no_request_costs_the_leader_its_place(tmp_path: Path) -> None:
                         f"the longest {max(puts_s, default=0) * 1000:.0f} ms"
                     )
                     assert client.status().raft_term == term, f"{name}: the leader changed"
-                    if IS_LONG:
-                        assert lag_s - stood_s < LAG_MAX_S, name
+                    assert lag_s - stood_s < LAG_MAX_S, name
             assert len(writer.puts_s) > 10
 
 

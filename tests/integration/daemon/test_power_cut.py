@@ -29,7 +29,7 @@ from raftkv.server.trust.contexts import load_contexts
 from tests.integration.daemon.test_restore import make_snapshot
 from tests.kit.power_cut import CALLS, DiskImage, read_trace
 from tests.kit.servers import SOURCES, Process, free_ports, is_healthy
-from tests.kit.sweeps import IS_LONG
+from tests.kit.sweeps import SWEEP
 from tests.kit.waiting import wait_for
 
 WAYS = ("nothing", "everything", "some", "torn")
@@ -158,11 +158,11 @@ def read_row(row: bytes) -> tuple[bytes, bytes]:
 
 
 def test_nothing_acknowledged_is_lost(recorded: Recorded, tmp_path: Path) -> None:
-    cut_everywhere(recorded, tmp_path, 1 if IS_LONG else 47)
+    cut_everywhere(recorded, tmp_path, max(1, 47 // SWEEP))
 
 
 def cut_everywhere(recorded: Recorded, tmp_path: Path, stride: int) -> None:
-    """Cut the power at each renaming and every so manieth other change, and look what is there."""
+    """Cut the power at each renaming and at every ``stride``-th other change, and check the data."""
     image = DiskImage(str(recorded.root))
     calls = [call for trace in recorded.traces for call in read_trace(trace)]
     chance = random.Random(18)

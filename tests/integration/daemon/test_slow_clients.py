@@ -7,13 +7,10 @@ import sys
 import threading
 from pathlib import Path
 
-import pytest
-
 from etcdwire.http import frames
 from etcdwire.http.hpack import encode_headers
 from raftkv.server.sockets import connection
 from tests.kit.servers import Cluster
-from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
 HEADERS = encode_headers(
@@ -75,7 +72,6 @@ def is_closed(raw: socket.socket) -> bool:
     return True
 
 
-@pytest.mark.skipif(not IS_LONG, reason="only in ./run test-long: 45 s")
 def test_slow_loris_is_shown_out(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster:
         host, port = cluster.members[0].client_url.removeprefix("http://").split(":")

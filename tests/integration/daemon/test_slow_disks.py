@@ -17,14 +17,14 @@ import pytest
 from kvclient import Client, KvClientError
 from tests.integration.daemon.test_faults import leader_of
 from tests.kit.servers import Cluster, Process
-from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
-GIVEN_AWAY_S = 3.0 if IS_LONG else 20.0
-WRITES = 3000 if IS_LONG else 300
-SLOW_S = 600.0 if IS_LONG else 0.0
+GIVEN_AWAY_S = 3.0
+WRITES = 3000
+SLOW_S = 60.0
+"""Longer than a member takes to judge a disk."""
 ELECTION = ["--heartbeat-interval=100", "--election-timeout=1000"]
 
 
@@ -71,7 +71,7 @@ def leads(cluster: Cluster, others: list[str], position: int) -> bool:
         return False
 
 
-@pytest.mark.parametrize("size", [3, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.parametrize("size", [3, 5])
 def test_a_leader_whose_disk_hangs_gives_leadership_away(tmp_path: Path, size: int) -> None:
     with Cluster("raftkv", tmp_path, size=size, flags=ELECTION) as cluster:
         position = leader_of(cluster)
@@ -85,8 +85,8 @@ def test_a_leader_whose_disk_hangs_gives_leadership_away(tmp_path: Path, size: i
         with syncs_with("delay_enter=60s", cluster.members[position], tmp_path / "strace.log"):
             began = time.monotonic()
             wait_for(lambda: leads(cluster, others, position), GIVEN_AWAY_S, "another one leads")
+            assert time.monotonic() - began < GIVEN_AWAY_S
             writer.wait_acknowledged(50, timeout_s=20)
-            print(f"{size} members: {time.monotonic() - began:.1f} s")
             with cluster.client(others) as client:
                 assert client.lease_keep_alive(kept) == 10
                 assert client.get(b"kept") == b"v"
@@ -117,13 +117,14 @@ def test_one_slow_disk_moves_no_term_and_slows_nobody(tmp_path: Path) -> None:
         with syncs_with("delay_enter=2s", cluster.members[slow], tmp_path / "strace.log"):
             writer.wait_acknowledged(WRITES, timeout_s=60)
             until = time.monotonic() + SLOW_S
-            wait_for(lambda: time.monotonic() >= until, SLOW_S + 1, "as long as the row says")
+            wait_for(
+                lambda: time.monotonic() >= until, SLOW_S + 1, "the disk has been slow for long"
+            )
             with cluster.client(others) as client:
                 assert client.status().raft_term == term
         slow_s = p99_s(writer, since)
         print(f"p99 with three fast disks {fast_s * 1000:.1f} ms, with two {slow_s * 1000:.1f} ms")
-        if IS_LONG:
-            assert slow_s <= 1.5 * fast_s
+        assert slow_s <= 1.5 * fast_s
         writer.stop()
         assert writer.lost(others) == []
 

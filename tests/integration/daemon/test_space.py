@@ -1,7 +1,4 @@
-"""Space: quota and its alarm, compaction, defragmentation while writes go on, hashes, probes.
-
-``RAFTKV_LONG=1`` defragments 4 GiB and holds the member to its bounds.
-"""
+"""Space: quota and its alarm, compaction, defragmentation while writes go on, hashes, probes."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from tests.kit.waiting import wait_for
 from tests.kit.writer import TimedWriter, fill, p99
 
 QUOTA = 1 << 20
-LARGE_MIB = 4096
+LARGE_MIB = 1024
 CALLS_BEFORE = 5000
 
 

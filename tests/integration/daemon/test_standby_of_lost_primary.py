@@ -29,7 +29,6 @@ from tests.integration.daemon.test_standby import (
 )
 from tests.kit.engines import engine
 from tests.kit.servers import Cluster, Process, command_of, free_ports
-from tests.kit.sweeps import IS_LONG
 from tests.kit.switchboard import Switchboard
 from tests.kit.waiting import wait_for
 
@@ -222,7 +221,7 @@ def test_a_primary_may_lose_its_data_at_any_step_towards_a_copy(
             return len(calls) >= step or b"/Snapshot" in data
 
         with Cluster("raftkv", tmp_path / "standby", flags=flags) as standby:
-            for step in count(1, 1 if IS_LONG else 4):
+            for step in count(1):
                 address.switch(primary.endpoints[0])
                 with standby.client() as client:
                     wait_equal(client, source)

@@ -19,7 +19,6 @@ from etcdwire.protobuf import decode, encode
 from kvclient import Client
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster
-from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 from tests.kit.wire import Wire
 from tests.kit.writer import MIB, p99
@@ -27,7 +26,7 @@ from tests.kit.writer import MIB, p99
 WATCHES, PUTS = 1000, 200
 ROWS = 1000
 SLOW_CLIENTS = 10
-HISTORY_MIB = 128 if IS_LONG else 48
+HISTORY_MIB = 128
 SLOW_BYTES_MAX = 16 * MIB
 LIMIT_S = 120.0
 
