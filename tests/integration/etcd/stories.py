@@ -16,6 +16,8 @@ from kvclient import Client, ClientTLS
 ARCHIVE = "etcd_client_credentials.tar.gz"
 CREDENTIALS = ("ca.crt", "client.crt", "client.key")
 """What is in it."""
+WRITE_INTERVAL_S = 0.2
+"""A faster writer takes the processor from the hooks that a test waits for."""
 
 
 def message_of(found: jubilant.statustypes.StatusInfo) -> str:

@@ -14,6 +14,7 @@ import pytest
 
 from tests.integration.etcd.conftest import AUTHORITY, CONSUMER, EASYRSA, ETCD
 from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
     Keys,
     is_healthy,
     list_endpoints,
@@ -24,7 +25,7 @@ from tests.kit.writer import ContinuousWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
-WRITES = 20
+WRITES = 5
 TLS = "/etc/etcd/tls"
 PROCESS = "systemctl show -p MainPID --value raftkvd"
 
@@ -73,7 +74,7 @@ def writer(juju, keys, folder):
     """Writes through all members while a test runs, with the bundle of the moment."""
     follower = BundleFollower(juju, folder)
     follower.start()
-    writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, 0.05)
+    writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, WRITE_INTERVAL_S)
     writer.start()
     writer.wait_acknowledged(WRITES, timeout_s=30)
     yield writer

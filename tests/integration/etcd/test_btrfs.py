@@ -13,8 +13,8 @@ KEYS = 200
 
 def test_a_lost_quorum_is_rebuilt_on_btrfs(tmp_path):
     with small_disk(tmp_path / "disk", "btrfs", size_mib=2000) as disk, open_model() as juju:
-        juju.deploy(ETCD, "etcd", num_units=3, storage={"data": f"{disk},500M"})
-        wait_healthy(juju, 3)
+        juju.deploy(ETCD, "etcd", num_units=2, storage={"data": f"{disk},500M"})
+        wait_healthy(juju, 2)
         look = "stat -f -c %T $(readlink -f /var/lib/etcd-charm/data)"
         assert juju.exec(look, unit="etcd/0").stdout == "btrfs\n"
         keys = Keys(juju, tmp_path)

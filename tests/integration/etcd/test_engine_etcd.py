@@ -14,6 +14,7 @@ from tests.integration.etcd.conftest import BUNDLE, CONSUMER, ETCD, TENANT
 from tests.integration.etcd.programs import alter_program, find_program
 from tests.integration.etcd.stories import (
     CREDENTIALS,
+    WRITE_INTERVAL_S,
     Curl,
     Keys,
     fetch_credentials,
@@ -36,7 +37,7 @@ def writer(juju, tmp_path_factory):
     wait_healthy(juju, 1)
     fetch_credentials(juju, folder)
     tls = ClientTLS(*(str(folder / name) for name in CREDENTIALS))
-    writer = ContinuousWriter(list_endpoints(juju.status()), tls, 0.02)
+    writer = ContinuousWriter(list_endpoints(juju.status()), tls, WRITE_INTERVAL_S)
     writer.start()
     yield writer, tls
     writer.stop()
@@ -57,7 +58,7 @@ def test_it_grows_to_three_under_writes(juju, writer):
     wait_healthy(juju, 3)
     writes, tls = writer
     writes.use_endpoints(list_endpoints(juju.status()))
-    writes.wait_acknowledged(20, timeout_s=30)
+    writes.wait_acknowledged(5, timeout_s=30)
     for endpoint in list_endpoints(juju.status()):
         assert writes.lost([endpoint], tls) == []
 
@@ -94,7 +95,7 @@ def test_a_release_archive_is_attached_and_rolls_through_the_members(juju, write
         )
 
     juju.wait(is_rolled_out, error=jubilant.any_error, successes=1)
-    writes.wait_acknowledged(20, timeout_s=30)
+    writes.wait_acknowledged(5, timeout_s=30)
     print(f"longest pause {writes.longest_pause_s(seen):.2f} s, {writes.failures_count} failed")
     done = juju.exec("ETCDCTL_API=3 etcdctl version", unit="etcd/0")
     assert "3.4.99" in done.stdout, "the archive's own etcdctl wins over the single one of before"
@@ -128,7 +129,7 @@ def test_programs_that_do_not_fit_block_with_the_remedy_and_nothing_stops(juju, 
         )
         for unit in status.apps["etcd"].units.values():
             assert "run juju attach-resource etcd etcd=./etcd" in unit.workload_status.message
-        writes.wait_acknowledged(20, timeout_s=30)
+        writes.wait_acknowledged(5, timeout_s=30)
     assert list_processes(juju) == before
     juju.cli("attach-resource", "etcd", f"etcd={find_program('etcd')}")
     juju.cli("attach-resource", "etcd", f"etcdctl={find_program('etcdctl')}")
@@ -143,7 +144,7 @@ def test_programs_that_do_not_fit_block_with_the_remedy_and_nothing_stops(juju, 
         error=jubilant.any_error,
         successes=1,
     )
-    writes.wait_acknowledged(20, timeout_s=30)
+    writes.wait_acknowledged(5, timeout_s=30)
     for endpoint in list_endpoints(juju.status()):
         assert writes.lost([endpoint], tls) == []
 

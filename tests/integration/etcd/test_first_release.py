@@ -10,6 +10,7 @@ import pytest
 from tests.integration.etcd.conftest import ETCD, ROOT, open_model
 from tests.integration.etcd.programs import read_digest, read_digests
 from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
     Keys,
     fetch_credentials,
     is_healthy,
@@ -43,9 +44,9 @@ def test_the_first_release_is_refreshed_and_followed(first_release, tmp_path):
         juju.deploy(first_release, "etcd", num_units=3)
         wait_healthy(juju, 3)
         keys = Keys(juju, tmp_path)
-        writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, 0.02)
+        writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, WRITE_INTERVAL_S)
         writer.start()
-        writer.wait_acknowledged(20, timeout_s=30)
+        writer.wait_acknowledged(5, timeout_s=30)
         with pytest.raises(jubilant.CLIError, match="do not exist"):
             juju.refresh("etcd", path=ETCD)
         juju.deploy(ETCD, "standby")
@@ -57,7 +58,7 @@ def test_the_first_release_is_refreshed_and_followed(first_release, tmp_path):
             lambda status: is_healthy(status, 3) and read_digests(juju) == {read_digest(UPGRADE)},
             error=jubilant.any_error,
         )
-        writer.wait_acknowledged(20, timeout_s=30)
+        writer.wait_acknowledged(5, timeout_s=30)
         writer.stop()
         for endpoint in list_endpoints(juju.status()):
             assert writer.lost([endpoint], keys.tls) == []

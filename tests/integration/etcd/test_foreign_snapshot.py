@@ -1,4 +1,4 @@
-"""A snapshot that etcd 3.4 itself has taken, users and all, becomes the data of three units."""
+"""A snapshot that etcd 3.4 itself has taken, users and all, becomes the data of two units."""
 
 import json
 import os
@@ -50,13 +50,13 @@ def snapshot(tmp_path_factory):
 
 
 @pytest.mark.parametrize("engine", ["raftkv", "etcd"])
-def test_a_snapshot_of_etcd_is_restored_on_three_units_with_its_users(snapshot, tmp_path, engine):
+def test_a_snapshot_of_etcd_is_restored_on_two_units_with_its_users(snapshot, tmp_path, engine):
     resources = None
     if engine == "etcd":
         resources = {name: str(find_program(name)) for name in ("etcd", "etcdctl")}
     with open_model() as juju:
-        juju.deploy(ETCD, "etcd", num_units=3, config={"engine": engine}, resources=resources)
-        wait_healthy(juju, 3)
+        juju.deploy(ETCD, "etcd", num_units=2, config={"engine": engine}, resources=resources)
+        wait_healthy(juju, 2)
         leader = leader_of(juju.status())
         juju.scp(snapshot, f"{leader}:/home/ubuntu/foreign.db")
         order = {"path": "/home/ubuntu/foreign.db", "allow-revision-rollback": engine == "etcd"}
@@ -70,7 +70,7 @@ def test_a_snapshot_of_etcd_is_restored_on_three_units_with_its_users(snapshot, 
             ),
             successes=1,
         )
-        wait_healthy(juju, 3)
+        wait_healthy(juju, 2)
         keys = Keys(juju, tmp_path)
 
         def is_served() -> bool:

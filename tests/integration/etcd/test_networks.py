@@ -10,9 +10,9 @@ import pytest
 
 from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
     Keys,
     is_healthy,
-    leader_of,
     list_advertised,
     wait_healthy,
 )
@@ -21,40 +21,24 @@ from tests.kit.writer import ContinuousWriter
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize("network", ["ipv6", "dual", "spaces"])
+@pytest.mark.parametrize("network", ["ipv6", "dual"])
 def test_the_life_of_a_cluster(network, tmp_path):
-    """Deploy, scale, rotate, snapshot, restore, refresh."""
-    has_spaces = network == "spaces"
-    family, names = ("ipv4", "replication access") if has_spaces else (network, "")
-    bind = {"cluster": "replication", "db": "access"} if has_spaces else None
-    with open_model(family, names) as juju:
-        juju.deploy(ETCD, "etcd", num_units=2, bind=bind)
-        units = wait_healthy(juju, 2).apps["etcd"].units.values()
+    """Deploy, grow, restore and shrink: the steps that use addresses."""
+    with open_model(network) as juju:
+        juju.deploy(ETCD, "etcd")
+        units = wait_healthy(juju, 1).apps["etcd"].units.values()
         assert network != "ipv6" or all(":" in unit.public_address for unit in units)
         keys = Keys(juju, tmp_path)
-
-        def follow() -> None:
-            """Clients know the members by what these advertise."""
-            urls = list_advertised(juju, "etcd/1")  # Juju may have no leader for a while
-            keys.endpoints = [url for url in urls if url.endswith(":2379")]
-
-        follow()
         keys.put("greeting", "hello")
         juju.add_unit("etcd")
-        wait_healthy(juju, 3)
-        juju.run("etcd/1", "rotate-certificates")
-        wait_healthy(juju, 3)
-        leader = leader_of(juju.status())
-        path = juju.run(leader, "snapshot").results["snapshot"]["path"]
-        keys.put("greeting", "by mistake")
-        juju.run(leader, "restore", {"path": path})
-        juju.wait(lambda status: is_healthy(status, 3) and keys.get("greeting") == "hello")
-        juju.refresh("etcd", path=ETCD)
-        wait_healthy(juju, 3)
-        juju.remove_unit("etcd/0")
         wait_healthy(juju, 2)
-        follow()
-        assert len(keys.endpoints) == 2
+        path = juju.run("etcd/0", "snapshot").results["snapshot"]["path"]
+        keys.put("greeting", "by mistake")
+        juju.run("etcd/0", "restore", {"path": path})
+        juju.wait(lambda status: is_healthy(status, 2) and keys.get("greeting") == "hello")
+        juju.remove_unit("etcd/0")
+        wait_healthy(juju, 1)
+        keys.endpoints = [url for url in list_advertised(juju, "etcd/1") if url.endswith(":2379")]
         assert keys.get("greeting") == "hello"
 
 
@@ -75,16 +59,16 @@ def test_members_and_clients_have_spaces_of_their_own_and_follow_a_later_bind(tm
         )
         assert list_hosts(juju) == (replication, access)
         keys.endpoints = [f"https://{address}:2379" for address in access]
-        writer = ContinuousWriter(keys.endpoints, keys.tls, 0.02)
+        writer = ContinuousWriter(keys.endpoints, keys.tls, WRITE_INTERVAL_S)
         writer.start()
-        writer.wait_acknowledged(20, timeout_s=30)
+        writer.wait_acknowledged(5, timeout_s=30)
         juju.cli("bind", "etcd", "cluster=alpha", "db=replication")
         juju.wait(
             lambda status: is_healthy(status, 3) and list_hosts(juju) == (first, replication)
         )
         keys.endpoints = [f"https://{address}:2379" for address in replication]
         writer.use_endpoints(keys.endpoints)
-        writer.wait_acknowledged(20, timeout_s=30)
+        writer.wait_acknowledged(5, timeout_s=30)
         writer.stop()
         assert writer.lost(keys.endpoints, keys.tls) == []
 

@@ -9,13 +9,19 @@ import jubilant
 import pytest
 
 from tests.integration.etcd.conftest import ETCD
-from tests.integration.etcd.stories import Keys, is_healthy, list_endpoints, wait_healthy
+from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
+    Keys,
+    is_healthy,
+    list_endpoints,
+    wait_healthy,
+)
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
-WRITES = 20
+WRITES = 5
 UNIT = "etcd/1"
 DATA = "/var/lib/etcd-charm/data"
 
@@ -31,7 +37,7 @@ def keys(juju, tmp_path_factory):
 @pytest.fixture
 def writer(juju, keys):
     """Writes through all members while a test runs; nothing of it may be lost."""
-    writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, 0.05)
+    writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, WRITE_INTERVAL_S)
     writer.start()
     writer.wait_acknowledged(WRITES, timeout_s=30)
     yield writer

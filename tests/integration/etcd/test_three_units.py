@@ -13,6 +13,7 @@ from tests.integration.etcd.applications import TENANT_HOME, fetch_files, pack_a
 from tests.integration.etcd.conftest import BUCKET, BUNDLE, CONSUMER, EASYRSA, ETCD, TENANT
 from tests.integration.etcd.programs import read_programs
 from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
     Keys,
     is_healthy,
     leader_of,
@@ -26,7 +27,6 @@ from tests.kit.writer import ContinuousWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.story]
 
-WRITE_INTERVAL_S = 0.2
 NEIGHBOURS = {"easyrsa": EASYRSA, "app": CONSUMER, "tenant": TENANT, "s3-integrator": BUCKET}
 """The applications to relate to. They share one machine."""
 

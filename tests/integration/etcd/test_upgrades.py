@@ -21,7 +21,7 @@ import pytest
 from etcdwire.release import VERSION
 from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.programs import find_program
-from tests.integration.etcd.stories import Keys, list_endpoints
+from tests.integration.etcd.stories import WRITE_INTERVAL_S, Keys, list_endpoints
 from tests.kit.releases import LAST_RELEASE, pack_release
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
@@ -95,7 +95,7 @@ class Story:
         self.wait("active", "tolerates")
         self.tls = Keys(juju, folder).tls
         self.endpoints = list_endpoints(juju.status())
-        self.writer = ContinuousWriter(self.endpoints, self.tls, 0.1)
+        self.writer = ContinuousWriter(self.endpoints, self.tls, WRITE_INTERVAL_S)
         self.writer.start()
 
     def wait(self, level: str, words: str) -> None:

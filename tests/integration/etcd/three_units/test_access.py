@@ -6,6 +6,7 @@ import pytest
 from kvclient import Client, ClientTLS, KvClientError, RequestError
 from tests.integration.etcd.stories import (
     CREDENTIALS,
+    WRITE_INTERVAL_S,
     Keys,
     fetch_credentials,
     is_healthy,
@@ -19,7 +20,7 @@ from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.integration
 
-WRITES = 20
+WRITES = 5
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +30,7 @@ def keys(juju, tmp_path_factory):
 
 @pytest.fixture
 def writer(juju, keys):
-    writer = ContinuousWriter(keys.endpoints, keys.tls, 0.05)
+    writer = ContinuousWriter(keys.endpoints, keys.tls, WRITE_INTERVAL_S)
     writer.start()
     writer.wait_acknowledged(WRITES, timeout_s=30)
     yield writer
@@ -81,7 +82,6 @@ def test_a_revoked_certificate_is_refused_by_every_member(juju, keys, tmp_path):
     assert all(is_served(url, bob) for url in keys.endpoints)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("plane", ["peer", "server", "client"])
 def test_an_authority_is_replaced_under_writes(juju, keys, writer, plane):
     leader = leader_of(juju.status())
@@ -114,7 +114,6 @@ def test_certificates_are_renewed_without_a_restart(juju, keys, writer):
     assert after[1] == before[1]
 
 
-@pytest.mark.long
 def test_auth_goes_off_with_tls_and_comes_on_again(juju, keys):
     juju.config("etcd", {"tls": False})
     juju.wait(

@@ -83,7 +83,6 @@ def test_the_former_data_is_kept_as_an_archive_and_beside_it(juju):
     assert found
 
 
-@pytest.mark.long
 def test_the_migration_of_the_seeds_from_word_to_word(juju, snapshot, tmp_path):
     copy, _ = snapshot
     resources = {"snapshot": str(copy)}

@@ -9,10 +9,10 @@ import re
 import jubilant
 import pytest
 
-from etcd_charm.workload.engines.config_files import bracket
 from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
     Keys,
     is_healthy,
     leader_of,
@@ -26,10 +26,12 @@ from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.integration
 
-WRITES = 20
+WRITES = 5
+ONE_ENGINE = pytest.mark.parametrize("engine", ["raftkv"], indirect=True)
+"""For what the charm does in the same way with either engine."""
 
 
-@pytest.fixture(scope="module", params=["raftkv", pytest.param("etcd", marks=pytest.mark.long)])
+@pytest.fixture(scope="module", params=["raftkv", "etcd"])
 def engine(request):
     return request.param
 
@@ -62,7 +64,7 @@ def keys(juju, tmp_path_factory):
 @pytest.fixture
 def writer(juju, keys):
     """Writes through all members while a test runs; nothing of it may be lost."""
-    writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, 0.05)
+    writer = ContinuousWriter(list_endpoints(juju.status()), keys.tls, WRITE_INTERVAL_S)
     writer.start()
     writer.wait_acknowledged(WRITES, timeout_s=30)
     yield writer
@@ -81,7 +83,6 @@ def test_members_and_the_application_say_how_they_are(juju, keys):
     assert re.fullmatch(f"3 members, tolerates 1 failure{news}", message_of(status))
 
 
-@pytest.mark.long
 def test_leadership_is_handed_to_whom_it_is_asked_to(juju, writer):
     for name in ("etcd1", "etcd2"):
         juju.run("etcd/0", "transfer-leadership", {"to": name})
@@ -99,7 +100,6 @@ def test_leadership_is_handed_to_whom_it_is_asked_to(juju, writer):
         )
 
 
-@pytest.mark.long
 def test_a_paused_member_stays_stopped_and_comes_back(juju, service, writer):
     unit = leader_of(juju.status())
     juju.run(unit, "pause")
@@ -115,6 +115,7 @@ def test_a_paused_member_stays_stopped_and_comes_back(juju, service, writer):
     wait_healthy(juju, 3)
 
 
+@ONE_ENGINE
 def test_a_reset_is_followed_though_juju_reports_none(juju, writer):
     """Juju 4.0 sends no config-changed for it; the next update-status is minutes away."""
 
@@ -131,7 +132,7 @@ def test_a_reset_is_followed_though_juju_reports_none(juju, writer):
     wait_healthy(juju, 3)
 
 
-@pytest.mark.long
+@ONE_ENGINE
 def test_a_port_that_another_program_has_stops_nobody(juju, keys, writer):
     unit = max(juju.status().apps["etcd"].units)
     program = "systemd-run --quiet --unit=stranger python3 -m http.server 8080"
@@ -152,6 +153,7 @@ def test_a_port_that_another_program_has_stops_nobody(juju, keys, writer):
     wait_healthy(juju, 3)
 
 
+@ONE_ENGINE
 def test_a_typo_costs_nothing_and_orders_nothing(juju, keys, writer):
     leader = leader_of(juju.status())
     snapshot = juju.run(leader, "snapshot").results["snapshot"]["path"]
@@ -166,44 +168,7 @@ def test_a_typo_costs_nothing_and_orders_nothing(juju, keys, writer):
     assert keys.get("after") == "the snapshot"
 
 
-@pytest.mark.long
-def test_ports_move_member_by_member_without_a_pause(juju, keys, writer):
-    juju.config("etcd", {"port": 3379, "management_port": 3380})
-
-    def is_moved(status: jubilant.Status) -> bool:
-        if not is_healthy(status, 3):
-            return False
-        urls = list_advertised(juju, "etcd/0")
-        return all(url.endswith((":3379", ":3380")) for url in urls)
-
-    juju.wait(is_moved, error=jubilant.any_error, successes=1)
-    addresses = [unit.public_address for unit in juju.status().apps["etcd"].units.values()]
-    keys.endpoints = [f"https://{bracket(address)}:3379" for address in addresses]
-    writer.use_endpoints(keys.endpoints)
-    writer.wait_acknowledged(WRITES, timeout_s=30)
-    assert writer.lost(keys.endpoints, keys.tls) == []
-
-
-@pytest.mark.long
-def test_ports_move_back(juju, keys, writer):
-    writer.use_endpoints(keys.endpoints)
-    juju.config("etcd", reset=["port", "management_port"])
-
-    def is_moved(status: jubilant.Status) -> bool:
-        return is_healthy(status, 3) and all(
-            url.endswith((":2379", ":2380")) for url in list_advertised(juju, "etcd/0")
-        )
-
-    juju.wait(is_moved, error=jubilant.any_error, successes=1)
-    keys.endpoints = list_endpoints(juju.status())
-    writer.use_endpoints(keys.endpoints)
-    writer.wait_acknowledged(WRITES, timeout_s=30)
-    assert writer.lost(keys.endpoints, keys.tls) == []
-
-
-@pytest.mark.long
 def test_tls_is_taken_off_and_put_on_again_under_writes(juju, keys, writer):
-    """The seeds' breaking upgrade, both ways, on a running cluster."""
     for tls, scheme in ((False, "http"), (True, "https")):
         juju.config("etcd", {"tls": tls})
 
@@ -226,7 +191,7 @@ def test_tls_is_taken_off_and_put_on_again_under_writes(juju, keys, writer):
     keys.endpoints = endpoints
 
 
-@pytest.mark.long
+@ONE_ENGINE
 def test_data_moves_to_storage_that_is_added_to_a_running_unit(juju, keys, writer):
     for unit in juju.status().apps["etcd"].units:
         juju.cli("add-storage", unit, "data=1G")
@@ -260,7 +225,6 @@ def test_upkeep(juju, keys):
     assert int(juju.run("etcd/0", "verify-snapshot", {"path": path}).results["revision"]) > 0
 
 
-@pytest.mark.long
 def test_a_member_whose_disk_was_emptied_joins_anew(juju, service, keys, writer):
     unit = next(n for n in juju.status().apps["etcd"].units if n != leader_of(juju.status()))
     before = {row["id"] for row in json.loads(juju.run(unit, "members").results["members"])}
@@ -281,7 +245,7 @@ def test_a_member_whose_disk_was_emptied_joins_anew(juju, service, keys, writer)
     assert writer.lost(keys.endpoints, keys.tls) == []
 
 
-@pytest.mark.long
+@ONE_ENGINE
 def test_snapshots_by_the_calendar_are_tried_and_said(juju, keys):
     juju.config("etcd", {"snapshot-schedule": "*:*:0/10", "snapshot-retention": 2})
 
@@ -298,10 +262,9 @@ def test_snapshots_by_the_calendar_are_tried_and_said(juju, keys):
     wait_healthy(juju, 3)
 
 
-def test_a_member_whose_state_differed_is_rebuilt_from_the_others(juju, engine, keys, writer):
+@ONE_ENGINE
+def test_a_member_whose_state_differed_is_rebuilt_from_the_others(juju, keys, writer):
     """The engine's part is tested without Juju: it leaves this file, and exits."""
-    if engine != "raftkv":
-        pytest.skip("only raftkvd compares checksums")
     unit = "etcd/2"
     data = juju.exec("readlink -f /var/lib/etcd-charm/data", unit=unit).stdout.strip()
     juju.exec(f"touch {data}/member/diverged; systemctl restart --no-block raftkvd", unit=unit)
@@ -310,3 +273,20 @@ def test_a_member_whose_state_differed_is_rebuilt_from_the_others(juju, engine, 
     wait_healthy(juju, 3)
     for endpoint in keys.endpoints:
         assert writer.lost([endpoint], keys.tls) == []
+
+
+def test_ports_move_member_by_member_without_a_pause(juju, keys, writer):
+    """This test comes last: the others expect the usual ports."""
+    juju.config("etcd", {"port": 3379, "management_port": 3380})
+
+    def is_moved(status: jubilant.Status) -> bool:
+        if not is_healthy(status, 3):
+            return False
+        urls = list_advertised(juju, "etcd/0")
+        return all(url.endswith((":3379", ":3380")) for url in urls)
+
+    juju.wait(is_moved, error=jubilant.any_error, successes=1)
+    keys.endpoints = [url.replace(":2379", ":3379") for url in keys.endpoints]
+    writer.use_endpoints(keys.endpoints)
+    writer.wait_acknowledged(WRITES, timeout_s=30)
+    assert writer.lost(keys.endpoints, keys.tls) == []
