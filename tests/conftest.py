@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from localjuju.machines.nspawn import missing_prerequisites
 from tests.kit.held_mutexes import holds_robust_mutex
 from tests.kit.sweeps import IS_LONG
-from tests.parts import PARTS, find_part, is_long_only
+from tests.parts import PARTS, find_group, find_part, is_long_only
 
 settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -104,11 +104,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     names = {path: _name_of(path) for path in {item.path for item in items}}
     turns = {path: [*map(name.startswith, ORDER)].index(True) for path, name in names.items()}
     items.sort(key=lambda item: turns[item.path])
+    groups = {path: pytest.mark.xdist_group(find_group(name)) for path, name in names.items()}
     problem = _machines_problem()
     for item in items:
-        # A file stays on one worker, and so do the files that share a model.
-        is_shared = item.path.parent.name == "three_units"
-        item.add_marker(pytest.mark.xdist_group("three_units" if is_shared else names[item.path]))
+        item.add_marker(groups[item.path])
         if problem and item.get_closest_marker("integration"):
             item.add_marker(pytest.mark.skip(reason=problem))
 

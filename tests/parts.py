@@ -16,7 +16,19 @@ def _charm(names: str) -> tuple[str, ...]:
     return tuple(f"integration/etcd/test_{name}" for name in names.split())
 
 
+SPEED = (
+    "integration/localjuju/test_speed",
+    *_daemon(
+        """
+        compaction defragmentation fair_turns freed_space large_ranges logins nothing_blocks
+        slow_disks watch_load
+        """
+    ),
+)
+"""Tests with time limits. They run one after the other, and need an otherwise idle machine."""
+
 PARTS = {
+    "speed": SPEED,
     "charm-life": _charm("three_units life consumers authorities lone_members turns"),
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
@@ -39,6 +51,7 @@ PARTS = {
 """A file belongs to the first part that matches."""
 
 LONG_ONLY = (
+    *SPEED,
     *_charm("cluster_view networks"),
     "integration/clients/test_http_clients",
     "integration/localjuju/plain/test_killed_agent",
@@ -49,13 +62,13 @@ LONG_ONLY = (
         """
         advertised_urls ages archive_behind_proxies archive_of_standbys archiver audit_files
         backups_under_load clocks dashboard_pictures diagnose disarmed_etcd disk_full
-        empty_first_key ended_archive fair_turns file_systems forced_etcd former_primary
-        freed_space held_commands ignored_children interrupted_commands killed_promotions
-        lagging_member large_ranges large_stores last_voter late_times limits logins moved_voter
-        new_voters nothing_blocks partitions peer_links power_cut power_cut_of_log
-        promotions_from_etcd proxy_certificates restart_flags rights_of_laggards shared_ports slow_*
+        empty_first_key ended_archive file_systems forced_etcd former_primary
+        held_commands ignored_children interrupted_commands killed_promotions
+        lagging_member large_stores last_voter late_times limits moved_voter
+        new_voters partitions peer_links power_cut power_cut_of_log
+        promotions_from_etcd proxy_certificates restart_flags rights_of_laggards shared_ports slow_clients slow_snapshots
         special_requests standby_* standbys_in_circles stopped_etcd transfers twin_standbys
-        unknown_alarms unstarted_standby watch_load withheld_deletions
+        unknown_alarms unstarted_standby withheld_deletions
         """
     ),
 )
@@ -64,6 +77,12 @@ LONG_ONLY = (
 
 def find_part(name: str) -> str:
     return next(part for part, patterns in PARTS.items() if _matches(name, patterns))
+
+
+def find_group(name: str) -> str:
+    """Return what must stay on one worker: a file, or the files that share a model or the processors."""
+    part = find_part(name)
+    return part if part in {"charm-operations", "speed"} else name
 
 
 def is_long_only(name: str) -> bool:

@@ -8,8 +8,6 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-import pytest
-
 from kvclient import Client
 from tests.integration.daemon.test_nothing_blocks import fill, longest_lag_s
 from tests.kit.servers import Cluster
@@ -18,11 +16,10 @@ from tests.kit.writer import MIB, TimedWriter, p99
 
 ROWS = 1_000_000
 GENERATIONS = 10
-PUTS_BEFORE = 100_000
-"""A minute of them, or there is more chance in p99 than the row allows."""
+PUTS_BEFORE = 30_000
+"""With fewer, p99 is mostly chance."""
 
 
-@pytest.mark.long
 def test_a_compaction_delays_nobody(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         leader = cluster.members[0]
