@@ -54,6 +54,13 @@ def _free_disk(
                 shutil.rmtree(data, ignore_errors=True)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _short_collections() -> None:
+    """Hide what earlier modules have left from the garbage collector, which many tests call."""
+    gc.collect()
+    gc.freeze()
+
+
 def _machines_problem() -> str:
     """Machines are this host's, unless a real Juju comes first in PATH."""
     found = shutil.which("juju")

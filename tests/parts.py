@@ -57,18 +57,19 @@ LONG_ONLY = (
     "integration/localjuju/plain/test_killed_agent",
     "integration/localjuju/test_faults",
     "integration/localjuju/test_foreign",
+    "integration/localjuju/test_machines",
     "integration/etcd/three_units/*",
     *_daemon(
         """
         advertised_urls ages archive_behind_proxies archive_of_standbys archiver audit_files
         backups_under_load clocks dashboard_pictures diagnose disarmed_etcd disk_full
-        empty_first_key ended_archive file_systems forced_etcd former_primary
-        held_commands ignored_children interrupted_commands killed_promotions
-        lagging_member large_stores last_voter late_times limits moved_voter
-        new_voters partitions peer_links power_cut power_cut_of_log
-        promotions_from_etcd proxy_certificates restart_flags rights_of_laggards shared_ports slow_clients slow_snapshots
-        special_requests standby_* standbys_in_circles stopped_etcd transfers twin_standbys
-        unknown_alarms unstarted_standby withheld_deletions
+        empty_first_key ended_archive file_systems forced_etcd former_primary held_commands
+        ignored_children impossible_states interrupted_commands killed_promotions lagging_member
+        large_stores last_voter late_times limits moved_voter new_voters partitions peer_links
+        power_cut power_cut_of_log promotions_from_etcd proxy_certificates restart_flags
+        rights_of_laggards shared_ports slow_clients slow_snapshots special_requests standby_*
+        standbys_in_circles stopped_etcd transfers twin_standbys unknown_alarms unstarted_standby
+        withheld_deletions wrong_setups
         """
     ),
 )

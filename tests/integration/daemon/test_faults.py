@@ -73,6 +73,7 @@ def test_planned_stop_of_the_leader_hands_over(tmp_path: Path) -> None:
             assert client.status().leader_id
 
 
+@pytest.mark.long
 def test_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
     """More writes than the log keeps while one member is away."""
     flags = ["--snapshot-count=1000"]

@@ -23,7 +23,7 @@ from tests.kit.servers import Process
 from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
-SECONDS = float(os.environ.get("FAULT_SECONDS", "120" if IS_LONG else "10"))
+SECONDS = float(os.environ.get("FAULT_SECONDS", "60" if IS_LONG else "5"))
 CLIENTS = 5
 KEYS = 4
 

@@ -122,6 +122,7 @@ def test_a_lost_lock_writes_nothing(cluster: Cluster) -> None:
             first.guarded_txn([])
 
 
+@pytest.mark.long
 def test_holders_that_are_stopped_lose_no_update(cluster: Cluster, tmp_path: Path) -> None:
     """Jepsen's lock test: a set is read and written under a lock whose holder sleeps too long."""
     outputs = [tmp_path / f"holder-{number}" for number in range(3)]
@@ -215,6 +216,7 @@ def test_command_lines_hold_locks_and_lead(cluster: Cluster, program: str) -> No
         election.close()
 
 
+@pytest.mark.long
 def test_a_member_that_hung_does_not_take_the_lock_from_who_left_it(cluster: Cluster) -> None:
     """The client asks another member, with the same lease, and wins there."""
     leader, _, hanging = cluster.members

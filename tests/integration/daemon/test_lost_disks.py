@@ -60,6 +60,7 @@ def test_an_emptied_disk_is_refused_and_replaced(tmp_path: Path, state: str) -> 
             assert client.get(b"k19") == b"v19"
 
 
+@pytest.mark.long
 def test_disks_wiped_one_after_another_never_empty_the_cluster(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         cluster.wait_published()
@@ -109,6 +110,7 @@ def test_a_member_whose_log_is_not_mounted_waits_for_it(tmp_path: Path) -> None:
             assert len(client.get_prefix(b"k")) == 50
 
 
+@pytest.mark.long
 def test_a_log_may_begin_where_its_disk_is_mounted(tmp_path: Path) -> None:
     with (
         small_disk(tmp_path / "disk") as disk,
@@ -121,6 +123,7 @@ def test_a_log_may_begin_where_its_disk_is_mounted(tmp_path: Path) -> None:
             assert len(client.get_prefix(b"k")) == 50
 
 
+@pytest.mark.long
 def test_a_new_place_for_the_log_needs_its_files(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster:
         (member,) = cluster.members
@@ -152,6 +155,7 @@ def test_a_store_is_saved_without_its_log_and_restored_for_one_member(tmp_path: 
             assert len(client.get_prefix(b"k")) == 50
 
 
+@pytest.mark.long
 def test_another_clusters_peer_is_noticed_before_anything_is_written(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster:
         other = cluster.members[0]
@@ -169,6 +173,7 @@ def test_another_clusters_peer_is_noticed_before_anything_is_written(tmp_path: P
         assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.long
 def test_a_restored_member_does_not_apply_its_former_log(tmp_path: Path) -> None:
     wal, snapshot = tmp_path / "wal", tmp_path / "snapshot"
     with Cluster("raftkv", tmp_path, flags=[f"--wal-dir={wal}"]) as cluster:
@@ -192,6 +197,7 @@ def test_a_restored_member_does_not_apply_its_former_log(tmp_path: Path) -> None
             member.kill()
 
 
+@pytest.mark.long
 def test_a_founder_that_was_not_restored_is_refused_or_gets_the_rows(tmp_path: Path) -> None:
     snapshot = tmp_path / "snapshot"
     with Cluster("raftkv", tmp_path, size=3) as cluster:
@@ -239,6 +245,7 @@ def plant_flip(store: Path) -> None:
     environment.close()
 
 
+@pytest.mark.long
 def test_a_scrub_finds_a_value_that_rotted_and_that_nobody_asks_for(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         with cluster.client() as client:
@@ -261,6 +268,7 @@ def test_a_scrub_finds_a_value_that_rotted_and_that_nobody_asks_for(tmp_path: Pa
         assert "a majority has another state than this member" in log
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_a_member_that_differs_is_stopped_by_the_next_write_that_shows_it(
     tmp_path: Path, *, is_leader: bool

@@ -166,6 +166,7 @@ def test_watch_of_what_is_compacted_ends_with_code_5(
     assert any(f'"CompactRevision":{revision + 1},"Canceled":true' in line for line in one.lines)
 
 
+@pytest.mark.long
 def test_make_mirror_copies_and_follows(
     cluster: Cluster, running: list[Running], tmp_path: Path
 ) -> None:
@@ -312,6 +313,7 @@ def test_exec_watch_of_v2(cluster: Cluster, running: list[Running]) -> None:
     one.shows("delete /ew/a ")
 
 
+@pytest.mark.long
 def test_a_copied_directory_starts_on_its_own(tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:

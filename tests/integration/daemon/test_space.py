@@ -50,6 +50,7 @@ def test_deleting_and_compacting_is_enough(tmp_path: Path) -> None:
                 assert one.get(b"x") == b"y"
 
 
+@pytest.mark.long
 def test_raising_the_quota_is_enough(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, 1, ("--quota-backend-bytes", str(QUOTA))) as cluster:
         with cluster.client() as client:
@@ -85,6 +86,7 @@ def test_an_alarm_survives_restarts_until_it_is_ended(tmp_path: Path) -> None:
             client.put(b"x", b"y")
 
 
+@pytest.mark.long
 def test_an_alarm_goes_with_its_member(tmp_path: Path) -> None:
     with (
         Cluster("raftkv", tmp_path, 3) as cluster,

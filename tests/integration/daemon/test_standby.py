@@ -472,6 +472,7 @@ def test_a_cluster_that_lost_its_data_does_not_bring_the_old_back(
         wait_equal(client, source)
 
 
+@pytest.mark.long
 def test_a_rehearsal_tells_how_it_would_go_and_changes_nothing(
     primary: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -127,6 +127,7 @@ user grant a -roles app|user get a|auth enable|auth enable|-u root:r role revoke
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(
     shutil.which("etcdctl") is None or command_of("etcd") is None, reason="no etcd here"
 )

@@ -10,6 +10,8 @@ from __future__ import annotations
 import tarfile
 from pathlib import Path
 
+import pytest
+
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from kvclient import Client
 from raftkv.replica.members.levels import USUAL_LEVEL
@@ -86,6 +88,7 @@ def test_a_cluster_is_upgraded_member_by_member(tmp_path: Path) -> None:
         write_and_compare(cluster, values)
 
 
+@pytest.mark.long
 def test_the_first_release_is_upgraded_and_taken_back(tmp_path: Path) -> None:
     released = unpack("daemon-0.1.0.tar.xz", tmp_path / "released")
     values: dict[bytes, bytes] = {}
@@ -110,6 +113,7 @@ def list_sample_times(cluster: Cluster) -> set[int]:
     return {sample.ended_ms for sample in answer.samples}
 
 
+@pytest.mark.long
 def test_samples_outlive_an_upgrade_and_the_way_back(tmp_path: Path) -> None:
     released = unpack("daemon-47ef7f0.tar.xz", tmp_path / "released")
     times: set[int] = set()
@@ -135,6 +139,7 @@ def join(cluster: Cluster, name: str, sources: str) -> Process:
     return member
 
 
+@pytest.mark.long
 def test_a_member_joins_the_first_release_under_a_leader_that_is_no_founder(
     tmp_path: Path,
 ) -> None:

@@ -26,7 +26,7 @@ from tests.integration.etcd.stories import (
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.story]
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +52,6 @@ def test_it_is_etcd_and_says_its_version(juju, writer):
     assert done.stdout.strip().endswith("/bin/etcd")
 
 
-@pytest.mark.long
 def test_it_grows_to_three_under_writes(juju, writer):
     juju.add_unit("etcd", num_units=2)
     wait_healthy(juju, 3)
@@ -72,7 +71,6 @@ def list_processes(juju) -> dict[str, str]:
     }
 
 
-@pytest.mark.long
 def test_a_release_archive_is_attached_and_rolls_through_the_members(juju, writer, tmp_path):
     writes, tls = writer
     before = list_processes(juju)
@@ -103,7 +101,6 @@ def test_a_release_archive_is_attached_and_rolls_through_the_members(juju, write
         assert writes.lost([endpoint], tls) == []
 
 
-@pytest.mark.long
 def test_programs_that_do_not_fit_block_with_the_remedy_and_nothing_stops(juju, writer, tmp_path):
     writes, tls = writer
     before = list_processes(juju)
@@ -149,7 +146,6 @@ def test_programs_that_do_not_fit_block_with_the_remedy_and_nothing_stops(juju, 
         assert writes.lost([endpoint], tls) == []
 
 
-@pytest.mark.long
 def test_a_snapshot_holds_both_stores_and_a_restore_says_what_it_cannot_do(juju, writer, tmp_path):
     writes, _ = writer
     writes.stop()
@@ -187,7 +183,6 @@ def test_a_snapshot_holds_both_stores_and_a_restore_says_what_it_cannot_do(juju,
     assert {curl.get(address, "folder/kept") for address in curl.addresses()} == {"v2"}
 
 
-@pytest.mark.long
 def test_a_revoked_certificate_is_refused_by_every_member(juju, writer, tmp_path):
     fetch_credentials(juju, tmp_path, parameters={"cn": "alice"})
     tls = ClientTLS(*(str(tmp_path / name) for name in CREDENTIALS))
@@ -206,7 +201,6 @@ def test_a_revoked_certificate_is_refused_by_every_member(juju, writer, tmp_path
     wait_for(lambda: not any(map(is_served, endpoints)), 60, "alice is refused")
 
 
-@pytest.mark.long
 def test_applications_use_it_by_a_relation_a_proxy_and_a_file_that_follows(juju, tmp_path):
     """The proxy goes by the client URLs, because etcd's peer port lets no client in."""
     bundle = {"raftkv": str(BUNDLE)}
@@ -243,7 +237,6 @@ def test_applications_use_it_by_a_relation_a_proxy_and_a_file_that_follows(juju,
         juju.remove_relation(name, endpoint)
 
 
-@pytest.mark.long
 def test_members_let_in_an_application_s_own_certificate_one_after_the_other(juju):
     """etcd reads whom it trusts when it starts; and its version 2 would let in everybody."""
     juju.deploy(TENANT, "tenant")
@@ -263,7 +256,6 @@ def test_members_let_in_an_application_s_own_certificate_one_after_the_other(juj
     juju.remove_relation("tenant:etcd", "etcd:etcd-client")
 
 
-@pytest.mark.long
 def test_it_shrinks_to_one_and_keeps_everything(juju, tmp_path):
     units = sorted(juju.status().apps["etcd"].units)
     Keys(juju, tmp_path).put("last", "kept")
@@ -272,7 +264,6 @@ def test_it_shrinks_to_one_and_keeps_everything(juju, tmp_path):
     assert Keys(juju, tmp_path).get("last") == "kept"
 
 
-@pytest.mark.long
 def test_a_survivor_that_was_started_without_a_quorum_is_rebuilt_from(juju, tmp_path):
     """Such an etcd answers no client."""
     (survivor,) = juju.status().apps["etcd"].units
@@ -287,7 +278,6 @@ def test_a_survivor_that_was_started_without_a_quorum_is_rebuilt_from(juju, tmp_
     assert Keys(juju, tmp_path).get("last") == "kept"
 
 
-@pytest.mark.long
 def test_a_sole_member_that_3_4_restored_serves_on_beside_the_newest_etcd(juju, tmp_path):
     newest = find_program("etcd", is_newest=True)
     application = juju.status().apps["etcd"]
@@ -310,7 +300,6 @@ def test_a_sole_member_that_3_4_restored_serves_on_beside_the_newest_etcd(juju, 
     assert Keys(juju, tmp_path).get("last") == "kept"
 
 
-@pytest.mark.long
 def test_without_a_resource_the_distribution_s_package_serves(juju):
     """Downloads packages, so it needs a mirror."""
     juju.deploy(ETCD, "packaged", config={"engine": "etcd"})

@@ -17,13 +17,11 @@ import pytest
 from localjuju.machines.nspawn import missing_prerequisites
 from localjuju.paths import state_tag
 from tests.integration.localjuju.conftest import JUJU, pack
-from tests.kit.sweeps import IS_LONG
 from tests.kit.waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
 MACHINES = 5
-START_S = 5.0 if IS_LONG else 60.0
 HOOKS = "/var/lib/juju/agents/unit-barge-{}/events"
 
 
@@ -118,7 +116,6 @@ def test_a_reboot_out_of_a_hook(canal: jubilant.Juju, flag: str) -> None:
     canal.wait(jubilant.all_agents_idle, delay=0.1)
 
 
-@pytest.mark.long
 def test_a_service_that_hangs_at_boot_keeps_nobody_from_working(canal: jubilant.Juju) -> None:
     """A minute is waited for it."""
     unit = "[Service]\\nType=oneshot\\nTimeoutStartSec=infinity\\nExecStart=/bin/sleep infinity"
@@ -355,18 +352,6 @@ def seconds_for_machines(name: str) -> float:
     return took
 
 
-def test_five_machines_start_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In five seconds, which is asked for where nothing else runs: in ``./run test-long``."""
-    problem = missing_prerequisites()
-    if problem:
-        pytest.skip(problem)
-    monkeypatch.setenv("LOCALJUJU_DATA", str(tmp_path / "state"))
-    took_s = seconds_for_machines("five")
-    print(f"five machines: {took_s:.2f} s")
-    assert took_s < START_S
-
-
-@pytest.mark.long
 def test_machines_on_a_tree_of_debootstrap(
     charm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

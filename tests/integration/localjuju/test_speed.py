@@ -14,11 +14,13 @@ import jubilant
 import pytest
 
 from tests.integration.localjuju.conftest import JUJU, pack
+from tests.integration.localjuju.test_machines import seconds_for_machines
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 UNITS = 5
 STATUS_SECONDS = 0.1
+START_SECONDS = 5.0
 HOOK_SECONDS = 0.06
 IDLE_SECONDS = 5.0
 IDLE_SHARE = 0.004  # one or two clock ticks
@@ -81,3 +83,7 @@ def test_an_idle_model_is_idle(track: jubilant.Juju, state: Path) -> None:
     share = (used() - before) / IDLE_SECONDS
     print(f"idle: {share:.2%} of one processor")
     assert share <= IDLE_SHARE
+
+
+def test_five_machines_start_together(state: Path) -> None:
+    assert seconds_for_machines("five") < START_SECONDS

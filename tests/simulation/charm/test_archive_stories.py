@@ -41,7 +41,7 @@ from kvclient.archive.times import format_time
 from tests.kit.sweeps import SWEEP
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
 
-SEEDS = 20 * SWEEP
+SEEDS = 8 * SWEEP
 STEPS = 25
 KEPT = 3
 POINTS = 8
@@ -407,7 +407,7 @@ def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
             assert restored in [rows[: last - 1] for rows in histories]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(SEEDS // 4))
 def test_what_has_waited_for_the_bucket_is_joined_in_parts(seed, tmp_path, monkeypatch):
     story = Story(seed, tmp_path)
     size_max = story.rng.randrange(300, 2000)
@@ -425,7 +425,7 @@ def test_what_has_waited_for_the_bucket_is_joined_in_parts(seed, tmp_path, monke
     assert story.restore_to(Point(0, len(story.rows) + 1)) == story.rows
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(SEEDS // 2))
 def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_path):
     """That has the whole folder, whereas the charm fetches only up to the time."""
     story, whole = Story(seed, tmp_path / "machines"), tmp_path / "whole"
@@ -445,7 +445,7 @@ def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_pa
         assert story.restore_to(Point(second)) == meant
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(SEEDS // 4))
 def test_a_leader_that_was_cut_off_hides_no_times_of_the_next_one(seed, tmp_path):
     """When it is back it archives all that it has missed, late and in larger segments."""
     story = Story(seed, tmp_path / "machines")

@@ -17,6 +17,7 @@ from raftkv.backend.index_building import prepare_index
 from raftkv.backend.key_index import IndexView, IndexWriter, read_state
 from raftkv.backend.schema import Table
 from tests.kit.rows import DictIndex
+from tests.kit.sweeps import SWEEP
 
 KEYS = [b"", b"\0", b"\0\0", b"\0\1", b"a", b"a\0", b"a\0\0", b"a\0\1", b"a\1", b"ab", b"\xff" * 9]
 KEYS += [
@@ -49,7 +50,7 @@ def write(environment: Environment, rows: list[tuple[bytes, bytes]], applied: in
     environment.commit()
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(2 * SWEEP))
 def test_answers_are_those_of_all_rows(seed: int, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(limits, "ROWS_IN_MEMORY", 1)
     monkeypatch.setattr(limits, "INDEX_RUN_ROWS", 7)

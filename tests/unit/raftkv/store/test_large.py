@@ -14,6 +14,7 @@ from raftkv.store.large import LargeStore
 from raftkv.store.mvcc import ROW_END, KeyValueStore, bounds_of, main_revision
 from raftkv.store.txn import in_range
 from tests.kit.rows import DictRows
+from tests.kit.sweeps import SWEEP
 
 KEYS = [b"", b"\0", b"a", b"a\0", b"a\0\1", b"a\1", b"a/1", b"b", b"\xff", b"x" * 200, b"x" * 201]
 ENDS = [b"", b"\0", b"a\1", b"b", b"x" * 201, b"\xff\xff"]
@@ -164,7 +165,7 @@ class Pair:
             assert one == other
 
 
-@pytest.mark.parametrize("seed", [444, *range(60)])
+@pytest.mark.parametrize("seed", [444, *range(20 * SWEEP)])
 def test_answers_are_those_of_an_index_in_memory(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

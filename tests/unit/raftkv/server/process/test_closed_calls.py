@@ -189,12 +189,11 @@ async def come_and_go(server: Direct, opening: bytes) -> list[str]:
 @pytest.mark.parametrize("opening", OPENINGS)
 @pytest.mark.parametrize("make", [Direct, WithWorker])
 def test_a_connection_takes_itself_apart(make: Callable[[], Direct], opening: str) -> None:
-    gc.freeze()  # with earlier garbage, so that the next collection is short
+    gc.collect()
     gc.disable()
     try:
         assert asyncio.run(come_and_go(make(), OPENINGS[opening])) == []
     finally:
         gc.set_debug(0)
         gc.garbage.clear()
-        gc.unfreeze()
         gc.enable()
