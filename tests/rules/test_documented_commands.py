@@ -1,6 +1,7 @@
 """Commands in the documents name actions, parameters and options that exist."""
 
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,12 @@ RUN = re.compile(r"juju run (?:-m \S+ )?[a-z-]+/\S+ ([a-z-]+)((?: +[a-z][a-z-]*=
 CONFIG = re.compile(r"juju (?:config etcd|deploy etcd --config)((?: +[a-z_-]+=\S+)+)")
 
 
+@cache
+def read_options() -> set[str]:
+    return set(yaml.safe_load((ROOT / "config.yaml").read_text())["options"])
+
+
+@cache
 def read_actions() -> dict[str, set[str]]:
     actions = yaml.safe_load((ROOT / "actions.yaml").read_text())
     return {name: set(action.get("params", {})) for name, action in actions.items()}
@@ -32,7 +39,7 @@ def test_actions_and_their_parameters_exist(page):
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_options_exist(page):
-    options = yaml.safe_load((ROOT / "config.yaml").read_text())["options"]
+    options = read_options()
     for pairs in CONFIG.findall(page.read_text()):
         for pair in pairs.split():
             assert pair.partition("=")[0] in options, f"{page.name}: {pair}"

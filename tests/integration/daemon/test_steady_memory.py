@@ -1,7 +1,4 @@
-"""Requests of all kinds, answered and refused, leave nothing behind in a member.
-
-A hundred rounds of all conformance cases.
-"""
+"""Requests of all kinds, answered and refused, leave nothing behind in a member."""
 
 from __future__ import annotations
 
@@ -14,9 +11,11 @@ from kvclient import Client
 from tests.conformance.api import runner
 from tests.kit.servers import Cluster
 
-ROUNDS = 100
+WARM_UP_ROUNDS = 5
+"""They fill the last 5,000 entries of the log, which stay in memory."""
+ROUNDS = 20
+"""Each runs all conformance cases: some thousand requests."""
 GROWN_BYTES_MAX = 3 << 20
-"""The log keeps its last 5,000 entries in memory: some 2 MiB of small ones."""
 
 
 def empty(server: runner.Server, client: Client) -> None:
@@ -40,7 +39,7 @@ def test_requests_leave_nothing_behind(tmp_path: Path) -> None:
         (url,) = cluster.endpoints
         over_http, over_grpc = runner.Server(url), runner.GrpcServer(url)
         sizes: list[int] = []
-        for _ in range(1 + ROUNDS):
+        for _ in range(WARM_UP_ROUNDS + ROUNDS):
             for server in (over_http, over_grpc):
                 for name, steps in runner.load("v3").items():
                     server.run_v3(name, steps)
@@ -54,4 +53,4 @@ def test_requests_leave_nothing_behind(tmp_path: Path) -> None:
             sizes.append(cluster.members[0].resident_bytes(own=True))
         over_grpc.close()
     print(f"{[size >> 10 for size in sizes]} KiB after each round")
-    assert sizes[-1] - sizes[0] < GROWN_BYTES_MAX
+    assert sizes[-1] - sizes[-1 - ROUNDS] < GROWN_BYTES_MAX

@@ -511,7 +511,16 @@ def test_a_promotion_by_force_leaves_the_primary_as_it_is(
 
 
 @pytest.mark.parametrize("primary", ["raftkvd", "retired raftkvd", "revived raftkvd", "etcd"])
-@pytest.mark.parametrize("beside", ["nothing", "lag", "new leader", "silence", "dry run"])
+@pytest.mark.parametrize(
+    "beside",
+    [
+        "nothing",
+        *(
+            pytest.param(one, marks=pytest.mark.long)
+            for one in ("lag", "new leader", "silence", "dry run")
+        ),
+    ],
+)
 def test_a_promotion_by_force_does_not_pass_for_a_planned_one(
     primary: str, beside: str, clocks: Callable[[World], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

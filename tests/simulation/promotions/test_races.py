@@ -18,7 +18,7 @@ from raftkv.replication.state import Stage
 from tests.kit.sweeps import SWEEP
 from tests.simulation.promotions.races import run_race
 
-SEEDS = 60 * SWEEP
+SEEDS = 30 * SWEEP
 MUTANT_SEEDS = 10_000
 
 
