@@ -281,6 +281,8 @@ class _Candidate(Candidacy[AsyncKeptLease]):
     ) -> m.TxnResponse:
         """Write, but only while this lock is held: checked by the server in the same step.
 
+        If one of the ``guards`` fails, nothing is written and the result is false.
+
         Raises:
             LockLostError: it is not held any more; nothing was written.
         """
@@ -298,8 +300,8 @@ class AsyncLock(_Candidate):
         super().__init__(client, name, ttl_s)
 
     @_coroutine_function
-    def acquire(self) -> Coroutine[Any, Any, None]:
-        """Wait for the lock; cancel it, or wrap it in ``wait_for``, to give up.
+    def acquire(self) -> Coroutine[Any, Any, bool]:
+        """Wait for the lock and return True; cancel it, or wrap it in ``wait_for``, to give up.
 
         The task that calls this holds the lock then, and may acquire it again. (Up to Python 3.11
         ``wait_for`` waits in a task of its own.)
@@ -314,10 +316,11 @@ class AsyncLock(_Candidate):
             asker = None
         return self._acquire(asker)
 
-    async def _acquire(self, asker: asyncio.Task[Any] | None) -> None:
+    async def _acquire(self, asker: asyncio.Task[Any] | None) -> bool:
         await self._win(None, asker)
         if asker is not None:
             self._turn.hand_to(asker)
+        return True
 
     async def release(self) -> None:
         """Release the lock, or end another task's wait for it with ``LockLostError``."""
@@ -345,8 +348,8 @@ class AsyncElection(_Candidate):
         """``ttl_s``: leadership expires when the leader has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
 
-    async def campaign(self, value: Text) -> None:
-        """Wait until elected.
+    async def campaign(self, value: Text) -> bool:
+        """Wait until elected, and return True.
 
         Raises:
             LockLostError: the lease ended while waiting, or another task resigned.
@@ -355,6 +358,7 @@ class AsyncElection(_Candidate):
             await self._win(as_bytes(value))
         finally:
             self._turn.end_own()
+        return True
 
     async def proclaim(self, value: Text) -> None:
         """Publish another value as leader.

@@ -202,6 +202,8 @@ class _Candidate(Candidacy[KeptLease]):
     ) -> m.TxnResponse:
         """Write, but only while this lock is held: checked by the server in the same step.
 
+        If one of the ``guards`` fails, nothing is written and the result is false.
+
         Raises:
             LockLostError: it is not held any more; nothing was written.
         """

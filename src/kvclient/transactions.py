@@ -106,6 +106,10 @@ class _Compared:
     def __gt__(self, other: Text | int) -> Comparison:
         return self._compare(m.CompareResult.GREATER, other)
 
+    def __le__(self, other: object) -> NoReturn:
+        raise TypeError("the cluster compares only with ==, !=, < and >: for >= 1, write > 0")
+
+    __ge__ = __le__
     __hash__: Final = None  # type: ignore[assignment]
 
 

@@ -217,6 +217,13 @@ class Succession:
         return [news]
 
 
+class _FailedGuard(m.TxnResponse):
+    """Is false, like the result of ``Client.txn`` after a failed comparison."""
+
+    def __bool__(self) -> bool:
+        return False
+
+
 def write_guarded(
     key: bytes,
     fencing_token: int,
@@ -233,7 +240,7 @@ def write_guarded(
         done = answer.responses[0].response_txn
         if not answer.succeeded or done is None:
             raise LockLostError("the lock is not held any more")
-        return done
+        return done if done.succeeded else _FailedGuard(done.header, False, done.responses)
 
     if not fencing_token:
         raise LockLostError("the lock is not held")

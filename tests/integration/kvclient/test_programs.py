@@ -118,6 +118,33 @@ def test_the_same_with_asyncio(client: Client, url: str, kind: str) -> None:
     asyncio.run(main())
 
 
+def test_ask_whether_a_guarded_write_happened(client: Client) -> None:
+    with Lock(client, "guard") as lock:
+        assert lock.guarded_txn([put("once", "first")], [version("once") == 0])
+        refused = lock.guarded_txn([put("once", "second")], [version("once") == 0])
+    assert not refused
+    assert not refused.succeeded
+    assert client.get("once") == b"first"
+
+
+def test_port_a_blocking_program_to_asyncio(url: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(url, timeout_s=PATIENT_S) as other:
+            lock, election = AsyncLock(other, "ported"), AsyncElection(other, "elected")
+            assert await lock.acquire()
+            assert not await lock.guarded_txn([put("ported-key", "v")], [version("none") > 0])
+            assert await election.campaign("me")
+            await lock.release()
+            await election.resign()
+
+    asyncio.run(main())
+
+
+def test_compare_with_an_operator_that_etcd_lacks() -> None:
+    with pytest.raises(TypeError, match="write > 0"):
+        assert version("k") >= 1
+
+
 def test_open_and_close_the_client_while_it_holds_a_lock(client: Client, url: str) -> None:
     async def main() -> None:
         other = AsyncClient(url, timeout_s=PATIENT_S)
