@@ -34,6 +34,7 @@ PARTS = {
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),
     "charm-etcd": _charm("engine_* cluster_view"),
+    "manual-recovery": ("*/test_pages_of_recovery",),
     "manual": ("*/test_pages*",),
     "charm-options": ("integration/etcd/*",),
     "localjuju": ("integration/localjuju/*",),

@@ -54,10 +54,13 @@ def test_every_action_is_named_in_some_document_beside_the_reference():
 @pytest.mark.parametrize("page", sorted(set(list_pages()) - NOT_RUN))
 def test_a_test_runs_the_commands_of_a_page(page):
     """Those tests are long, so this one tells early that a page and its test have drifted apart."""
-    paths = (ROOT / "tests/integration").rglob("test_*page*.py")
+    paths = [
+        *(ROOT / "tests/integration").rglob("test_*page*.py"),
+        ROOT / "tests/integration/etcd/manual/conftest.py",
+    ]
     tests = "".join(path.read_text() for path in paths)
     found = re.search(rf'(\w+) = Page\("{page}"', tests)
-    assert found, "add a test to tests/integration/etcd/test_pages.py"
+    assert found, "add a test to tests/integration/etcd/manual"
     body = re.split(rf"\ndef |{found[1]} = Page\(", tests[found.end() :])[0]
     words = re.findall(rf'\b{found[1]}\.(?:run|skip|prepare)\(\s*"([^"]+)"', body)
     commands = "\n".join(read_commands(page))
