@@ -60,11 +60,11 @@ def test_restore(juju, shell, keys):
 def undo_a_restore(juju, shell: Shell, app: str, engine: str) -> None:
     keys, leader = Keys(juju, shell.directory, app), leader_of(juju.status(), app)
     path = juju.run(leader, "snapshot").results["snapshot"]["path"]
-    keys.put("last", "write")
+    keys.put(f"last/{app}", "write")
     run_on_unit(juju, leader, "rm -f /home/ubuntu/etcd-data-before-restore-*")
     juju.run(leader, "restore", {"path": path, "allow-revision-rollback": True}, wait=300)
     wait_idle(juju, 3, app)
-    assert keys.get("last") is None
+    assert keys.get(f"last/{app}") is None
     page = Page("docs/how-to/undo-a-restore.md", shell)
     page.replace("<time>", "*")
     page.replace("etcd/leader", leader)
@@ -77,7 +77,7 @@ def undo_a_restore(juju, shell: Shell, app: str, engine: str) -> None:
     page.run("restore path=")
     page.end()
     wait_idle(juju, 3, app)
-    assert keys.get("last") == "write"
+    assert keys.get(f"last/{app}") == "write"
 
 
 def test_undo_a_restore(juju, shell):
