@@ -26,24 +26,24 @@ _REGRESSIONS = [
     if line and not line.startswith("#")
 ]
 QUICK_MUTANTS = {
-    "ack-before-fsync": (7, 120),
+    "ack-before-fsync": (9, 120),
     "apply-out-of-order": (1, 5),
     "cache-believed-after-a-failed-sync": (20, 60),
     "commit-beyond-match": (3, 10),
     "comparisons-read-locally": (1, 5),
-    "duplicates-applied": (1, 30),
+    "duplicates-applied": (3, 30),
     "expiry-ends-a-later-lease": (27, 150),
-    "failed-sync-retried": (15, 60),
-    "learner-counted-as-voter": (4, 30),
+    "failed-sync-retried": (5, 60),
+    "learner-counted-as-voter": (24, 30),
     "new-voter-dropped-while-it-fetches": (238, 300),
     "read-before-own-commit": (3, 30),
     "sessions-not-in-snapshot": (3, 40),
     "snapshot-forgets-configuration": (3, 20),
     "term-not-persisted": (5, 100),
-    "torn-writes": (10, 40),
+    "torn-writes": (13, 40),
     "truncate-on-stale-append": (7, 60),
-    "two-changes-at-once": (97, 100),
-    "vote-not-persisted": (13, 80),
+    "two-changes-at-once": (17, 100),
+    "vote-not-persisted": (15, 80),
     "vote-without-log-check": (3, 50),
 }
 """Mutants that are found soon: the seed that finds it, tried first, and the seeds within which one
