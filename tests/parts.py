@@ -58,23 +58,32 @@ LONG_ONLY = (
     "integration/localjuju/plain/test_killed_agent",
     "integration/localjuju/test_faults",
     "integration/localjuju/test_foreign",
+    "integration/localjuju/test_jubilant",
     "integration/localjuju/test_machines",
+    "integration/kvclient/test_behind_nginx",
+    "integration/kvclient/test_cancelled_locks",
+    "integration/kvclient/test_forks",
+    "integration/kvclient/test_interrupted_waits",
+    "integration/stores/*",
+    "simulation/charm/test_troubles",
     "integration/etcd/three_units/*",
     *_daemon(
         """
         advertised_urls ages archive_behind_proxies archive_of_standbys archiver audit_files
-        backups_under_load clocks dashboard_pictures diagnose disarmed_etcd disk_full
-        empty_first_key ended_archive file_systems forced_etcd former_primary held_commands
-        ignored_children impossible_states interrupted_commands killed_promotions lagging_member
-        large_stores last_voter late_times limits moved_voter new_voters partitions peer_links
-        power_cut power_cut_of_log promotions_from_etcd proxy_certificates restart_flags
+        backups_under_load clocks dashboard dashboard_pictures diagnose disarmed_etcd disk_full
+        empty_first_key ended_archive file_systems force_new_cluster forced_etcd former_primary
+        grpc_proxy held_commands ignored_children impossible_states interrupted_commands
+        killed_promotions lagging_member large_stores last_voter late_times limits metrics
+        mistakes monitoring moved_voter new_voters partitions peer_links power_cut
+        power_cut_of_log probes promotions_from_etcd proxy proxy_certificates restart_flags
         rights_of_laggards shared_ports slow_clients slow_snapshots special_requests standby_*
-        standbys_in_circles stopped_etcd transfers twin_standbys unknown_alarms unstarted_standby
-        withheld_deletions wrong_setups
+        standbys_in_circles stopped_etcd stopping testing_package transfers twin_standbys
+        unix_sockets unknown_alarms unstarted_standby watch_and_stats withheld_deletions workers
+        wrong_setups
         """
     ),
 )
-"""Sweeps, load, rare faults, and stories that ``test_three_units`` covers in short."""
+"""Sweeps, load, rare faults, side features, and what ``test_three_units`` covers in short."""
 
 
 def find_part(name: str) -> str:

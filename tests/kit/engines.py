@@ -8,5 +8,6 @@ from tests.kit.servers import command_of
 
 
 def engine(name: str) -> object:
-    is_missing = command_of(name) is None
-    return pytest.param(name, marks=pytest.mark.skipif(is_missing, reason=f"no {name} here"))
+    """Return a parameter. Only the long tests repeat a story with a real etcd."""
+    marks = [pytest.mark.skipif(command_of(name) is None, reason=f"no {name} here")]
+    return pytest.param(name, marks=marks if name == "raftkv" else [*marks, pytest.mark.long])

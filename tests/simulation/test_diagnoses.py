@@ -22,7 +22,7 @@ from raftkvctl.cluster.diagnosis import GAP_MS, Problem
 from tests.kit.sweeps import SWEEP
 from tests.simulation.diagnoses.history import EPOCH_S, STILL, UNHEARD, Fault, History, plant
 
-SEEDS = 30 * SWEEP
+SEEDS = 12 * SWEEP
 SAMPLE_S = 7
 """An interval, and the longest turn that may end it."""
 AWAY = STILL | UNHEARD

@@ -113,6 +113,7 @@ def test_three_members(cut: Cut) -> None:
         check(seed, 3, cut)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cut", FIVE, ids=name_of)
 def test_five_members(cut: Cut) -> None:
     check(5, 5, cut)

@@ -66,6 +66,7 @@ def test_an_id_is_recognised_in_every_notation(number: int) -> None:
         assert Normal().text(f"{' '.join(words)} {number + 1}".encode()) == "ID0 ID0 ID0 ID1"
 
 
+@pytest.mark.long
 def test_raftkvctl_prints_what_was_recorded(tmp_path: Path) -> None:
     found = run_examples(f"{sys.executable} -m raftkvctl", tmp_path / "ours")
     assert not differences(found)

@@ -241,6 +241,7 @@ def test_a_signed_token_is_good_at_every_member(tmp_path: Path) -> None:
             member.kill()
 
 
+@pytest.mark.long
 def test_a_wrong_token_flag_is_one_line() -> None:
     for words, text in (
         ("magic", "give simple or jwt"),

@@ -49,6 +49,7 @@ from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_restore import control, run_control
 from tests.integration.daemon.test_snapshot_form import RESTORED_AS, etcdctl, start
 from tests.kit.disks import small_disk
+from tests.kit.engines import engine
 from tests.kit.servers import SOURCES, Cluster, command_of
 from tests.kit.waiting import wait_for
 
@@ -141,13 +142,7 @@ class Archived:
     hashes: dict[int, int] = field(default_factory=dict)
 
 
-@pytest.fixture(
-    scope="module",
-    params=[
-        pytest.param(name, marks=pytest.mark.skipif(not command_of(name), reason=f"no {name}"))
-        for name in ("raftkv", "etcd", "newest")
-    ],
-)
+@pytest.fixture(scope="module", params=[engine("raftkv"), engine("etcd"), engine("newest")])
 def archived(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Archived]:

@@ -145,6 +145,7 @@ def member_ids(cluster: TlsCluster) -> list[str]:
     return [row[0] for row in sorted(rows, key=lambda row: row[2])]
 
 
+@pytest.mark.long
 def test_a_peer_is_who_its_certificate_says(cluster: TlsCluster) -> None:
     ids = member_ids(cluster)
     listed = json.loads(cluster.run("3", "member", "list", "-w", "json").stdout)

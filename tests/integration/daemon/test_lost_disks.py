@@ -74,6 +74,7 @@ def test_disks_wiped_one_after_another_never_empty_the_cluster(tmp_path: Path) -
             assert client.get(b"k19", serializable=True) == b"v19"
 
 
+@pytest.mark.long
 def test_an_older_copy_of_a_disk_is_refused(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         write(cluster, 5)

@@ -240,6 +240,7 @@ def test_both_stores_come_back_and_revisions_never_go_back(
         process.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_one_flipped_bit_is_noticed(
     ours: tuple[Path, dict[str, str], int], tmp_path: Path, seed: int

@@ -131,6 +131,7 @@ def write_until(client: Client, stop: threading.Event, written: list[int]) -> No
         written.append(number)
 
 
+@pytest.mark.long
 def test_defragmentation_gives_space_back_while_writes_go_on(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, 3) as cluster, cluster.client() as client:
         for number in range(300):

@@ -267,6 +267,7 @@ def test_a_lost_primary_leaves_what_the_promotion_names(
         assert copies_of(standby) <= 2, "it goes on from where it was"
 
 
+@pytest.mark.long
 def test_the_old_primary_follows_the_new_one(tmp_path: Path) -> None:
     (tmp_path / "primary").mkdir()
     with (

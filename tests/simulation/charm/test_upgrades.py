@@ -65,7 +65,7 @@ def is_on_trial(model: ExecutorModel) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("units", "defects"), [(1, DEFECTS), (3, DEFECTS[:1]), pytest.param(3, DEFECTS, marks=LONG)]
+    ("units", "defects"), [(1, DEFECTS), pytest.param(3, DEFECTS, marks=LONG)]
 )
 def test_a_broken_engine_reaches_one_member_at_most(
     deploy: Deploy, units: int, defects: tuple[str, ...]
@@ -104,6 +104,7 @@ def test_a_reboot_of_all_machines_starts_the_engine_that_worked(
     assert_halted(model)
 
 
+@pytest.mark.long
 def test_an_upgrade_pauses_where_the_operator_wants(deploy: Deploy) -> None:
     model = deploy(3)
     assert not model.run_on_leader("pre-refresh-check")
@@ -193,6 +194,7 @@ def test_an_upgraded_member_that_begins_to_fail_halts_the_rollout(deploy: Deploy
     assert "internal-errors" in read_codes(model)
 
 
+@pytest.mark.long
 def test_a_fatal_option_stays_with_one_member_through_a_reboot(deploy: Deploy) -> None:
     model = deploy(3)
     model.configure("memory-limit", "129M")
@@ -205,6 +207,7 @@ def test_a_fatal_option_stays_with_one_member_through_a_reboot(deploy: Deploy) -
     step_until(model, model.is_healthy)
 
 
+@pytest.mark.long
 def test_members_restart_one_at_a_time_after_an_update_of_the_system(deploy: Deploy) -> None:
     model = deploy(3)
     for agent in model.agents.values():

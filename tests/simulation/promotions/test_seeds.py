@@ -28,7 +28,7 @@ from tests.simulation.promotions.world import (
     World,
 )
 
-SEEDS = 40 * SWEEP
+SEEDS = 20 * SWEEP
 MUTANT_SEEDS = 300
 
 

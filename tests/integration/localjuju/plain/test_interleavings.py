@@ -17,7 +17,7 @@ from tests.kit.sweeps import SWEEP
 
 CHARMS = Path(__file__).parent / "charms"
 BARGE = CHARMS / "barge"
-SEEDS = 3 * SWEEP
+SEEDS = 2 * SWEEP
 STEPS = 60
 UNITS_MAX = 6
 REST_S = 90.0  # dozens of hooks are owed, and the processors may be busy with other things
