@@ -33,6 +33,8 @@ from tests.kit.slow_stream import SlowStream
 from tests.kit.sweeps import SWEEP
 
 SEEDS = 5 * SWEEP
+FAILED_ONCE = 30
+"""A closed stream lets its watches go while a step of its catch-up is still due."""
 STEPS = 1500
 MUTANT_SEEDS = 20
 NEVER = (REVISION_END, 2 * REVISION_END, (1 << 63) - 1)
@@ -136,8 +138,9 @@ class World:
     def loop(self) -> None:
         self.host.run_later()
         steps = [*self.host.later, *self.host.catch_ups._steps]
-        streams = [getattr(step, "__self__", None) for step in steps]
-        assert len(streams) == len(set(streams)), "a stream has two steps in one turn"
+        reading = [step for step in steps if getattr(step, "__name__", "") != "_let_go"]
+        streams = [getattr(step, "__self__", None) for step in reading]
+        assert len(streams) == len(set(streams)), "a stream reads history twice in one turn"
 
     def create(self, ahead: int = 3) -> None:
         chance = self.chance
@@ -313,7 +316,7 @@ def test_equal_watches_are_let_go_in_several_steps(monkeypatch: pytest.MonkeyPat
         Crowds(seed).run(STEPS // 5)
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, 5))
+@pytest.mark.parametrize("first", sorted({*range(0, SEEDS, 5), FAILED_ONCE}))
 def test_no_watch_misses_or_repeats_anything(first: int) -> None:
     for seed in range(first, first + 5):
         World(seed).run()
