@@ -35,16 +35,16 @@ def told(folder: Path) -> dict[str, list[str]]:
     return found
 
 
-def without_leaders(lines: list[str]) -> set[str]:
-    """Which unit leads is a matter of who asks first."""
-    return {line for line in lines if not line.startswith("leader")}
+def keep_certain(lines: list[str]) -> set[str]:
+    """Who asks first leads, and only a restarted agent breaks a peer relation, as in Juju."""
+    return {line for line in lines if not line.startswith(("leader", "ring-relation-broken"))}
 
 
 def check(folder: Path, expected: dict[str, list[str]]) -> None:
     happened = told(folder)
     assert happened.keys() == expected.keys()
     for unit, lines in happened.items():
-        assert without_leaders(lines) == without_leaders(expected[unit]), unit
+        assert keep_certain(lines) == keep_certain(expected[unit]), unit
         assert lines.count("install -") == 1
         for relation in ("ring", "feed") if unit.startswith("vine") else ("feed",):
             mine = [line for line in lines if line.startswith(relation)]
