@@ -6,6 +6,8 @@ import sys
 import zipfile
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
@@ -34,6 +36,7 @@ def test_the_client_needs_nothing_but_python(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.long
 def test_the_local_model_brings_no_engine(tmp_path: Path) -> None:
     folder = unpack_wheel("localjuju", tmp_path)
     assert [path.name for path in folder.iterdir() if path.suffix != ".dist-info"] == ["localjuju"]

@@ -100,6 +100,7 @@ ANSWER = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_proxied", [False, True])
 def test_an_answer_that_breaks_within_its_headers_is_asked_for_again(is_proxied, monkeypatch):
     """The changes after a snapshot without a place would be deleted."""

@@ -81,6 +81,7 @@ def test_etcd_serves_with_no_key_of_rsa_pss():
     assert "RSA-PSS" in find_misfit("etcd", make_pair("-newkey rsa-pss").certificate, serves=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("key", "is_taken"),
     [("rsa-pss", False), ("ed448", False), ("rsa:2048", True), ("ed25519", True)],

@@ -56,6 +56,7 @@ def test_it_goes_with_the_relation_and_with_its_address(paths, authorities, chan
     assert keys.write(replace(wanted, related_server=None, **change), NOW) == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_whatever_is_typed_the_last_names_are_served(paths, authorities, seed):
     """The authority refuses one name, and signs another so that no client takes it."""

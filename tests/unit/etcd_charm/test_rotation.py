@@ -187,6 +187,7 @@ def test_trust_comes_before_leaves_and_goes_after_them(bench, plane):
     assert "rotation" not in app_bag(state)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("plane", ["peer", "server", "client"])
 @pytest.mark.parametrize("days", [-20_000, -400, -3, 3, 400, 4000])
 def test_a_leader_with_a_wrong_clock_makes_an_authority_that_all_members_trust(

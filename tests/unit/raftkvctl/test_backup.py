@@ -32,6 +32,7 @@ def test_every_file_and_name_of_a_backup_is_synced(
     assert [path for path in made if path.stat().st_ino not in synced] == []
 
 
+@pytest.mark.long
 def test_no_copy_is_left_whose_log_begins_behind_its_store(tmp_path: Path) -> None:
     """So it is when the member has trimmed its log while the store was copied."""
     config = check(flags.read(["--data-dir", str(tmp_path / "source")], {}))
@@ -59,6 +60,7 @@ class KilledError(BaseException):
     """The process ended."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", [KilledError(), OSError(errno.ENOSPC, "full")])
 @pytest.mark.parametrize("step", ["lmdb.open", "pathlib.Path.write_bytes", "os.fsync"])
 def test_no_member_starts_on_half_a_backup_and_it_can_be_repeated(

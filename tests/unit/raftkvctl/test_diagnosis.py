@@ -501,6 +501,7 @@ def test_only_a_great_want_of_memory_explains_a_member_that_was_away(
     assert find_problems(cluster(memory_waiting=waiting, peers=gone))[0].title == first
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(30))
 def test_samples_of_earlier_days_make_no_absence_longer(seed: int, tmp_path: Path) -> None:
     """The slots of an absence keep older samples, while those before it are written again."""

@@ -123,6 +123,7 @@ def test_version_is_a_flag_and_a_command(capsys: pytest.CaptureFixture[str]) -> 
     assert capsys.readouterr().out == told
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [

@@ -135,6 +135,7 @@ def test_a_file_cut_short(tmp_path: Path) -> None:
         read(path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(300))
 def test_a_damaged_file_is_read_or_refused_and_nothing_else(tmp_path: Path, seed: int) -> None:
     path = tmp_path / "db"

@@ -57,6 +57,7 @@ def draw_request(chance: random.Random, depth: int = 0) -> tuple[str, Message]:
     return name, txn
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_what_one_accepts_all_read_alike(seed: int) -> None:
     chance, member = random.Random(seed), Pair()

@@ -114,6 +114,7 @@ def test_changes_of_version_2_are_found_whatever_their_bytes(tmp_path: Path) -> 
         assert files.search(wanted, 0, 0, 0).lines == [put]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("others", [0, 1, audit_files.PAUSED_MAX])
 def test_an_archive_is_unpacked_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, others: int

@@ -52,6 +52,7 @@ class Reading:
         return True
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(40))
 def test_a_range_under_way_survives_what_the_store_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -51,6 +51,7 @@ REQUESTS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("request_", REQUESTS, ids=repr)
 def test_walked_is_answered(request_: RangeRequest) -> None:
     chance = random.Random(7)

@@ -97,6 +97,7 @@ def test_a_start_syncs_the_names_that_it_finds(
     assert {directory.stat().st_ino for directory in paths(config)} <= set(synced)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("log", ["usual", "apart", "moved"])
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EINVAL, errno.EIO])
 def test_a_member_begins_below_a_directory_that_cannot_be_synced(

@@ -99,6 +99,7 @@ def test_who_waits_for_a_compaction_does_not_wait_for_later_ones(tmp_path: Path)
     member.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rows_in_memory", [3, 1 << 20], ids=["index on disk", "in memory"])
 @pytest.mark.parametrize(
     ("rows", "value_bytes", "batches_left"),

@@ -90,6 +90,7 @@ class Members:
         return stall.takes(message, log.last, log.last_term)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(40))
 def test_a_leader_can_answer_reads_whoever_is_full(seed: int) -> None:
     chance = random.Random(seed)

@@ -133,6 +133,7 @@ class World:
         assert self.wires[-1].is_open or not must_be_served
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_only_those_stay_who_are_welcome_now(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
