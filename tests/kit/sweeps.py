@@ -5,4 +5,4 @@ import os
 IS_LONG = bool(os.environ.get("RAFTKV_LONG"))
 """Whether ``./run test-long`` runs the tests."""
 SWEEP = int(os.environ.get("SWEEP", "8" if IS_LONG else "1"))
-"""Multiplies every number of seeds."""
+"""Multiplies the number of seeds in the sweeps."""

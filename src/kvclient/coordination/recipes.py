@@ -218,7 +218,7 @@ class Succession:
 
 
 class _FailedGuard(m.TxnResponse):
-    """Is false, like the result of ``Client.txn`` after a failed comparison."""
+    """The response after a failed guard. It is false, like the result of ``Client.txn``."""
 
     def __bool__(self) -> bool:
         return False

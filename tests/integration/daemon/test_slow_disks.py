@@ -24,7 +24,6 @@ pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace i
 GIVEN_AWAY_S = 3.0
 WRITES = 3000
 SLOW_S = 60.0
-"""Longer than a member takes to judge a disk."""
 ELECTION = ["--heartbeat-interval=100", "--election-timeout=1000"]
 
 

@@ -35,7 +35,7 @@ def told(folder: Path) -> dict[str, list[str]]:
     return found
 
 
-def keep_certain(lines: list[str]) -> set[str]:
+def list_required_hooks(lines: list[str]) -> set[str]:
     """Who asks first leads, and only a restarted agent breaks a peer relation, as in Juju."""
     return {line for line in lines if not line.startswith(("leader", "ring-relation-broken"))}
 
@@ -44,7 +44,7 @@ def check(folder: Path, expected: dict[str, list[str]]) -> None:
     happened = told(folder)
     assert happened.keys() == expected.keys()
     for unit, lines in happened.items():
-        assert keep_certain(lines) == keep_certain(expected[unit]), unit
+        assert list_required_hooks(lines) == list_required_hooks(expected[unit]), unit
         assert lines.count("install -") == 1
         for relation in ("ring", "feed") if unit.startswith("vine") else ("feed",):
             mine = [line for line in lines if line.startswith(relation)]
