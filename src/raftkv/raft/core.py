@@ -218,8 +218,9 @@ class RaftCore:
             role.follow_configuration()
             if role.transferee not in state.voters:
                 role.transferee = NO_MEMBER
-            # A smaller quorum may already have been reached.
+            # A smaller quorum may already have been reached, and the only voter gets no more replies.
             role.advance_commit()
+            role.advance_reads()
 
     def end_install(self, index: Index, term: Term) -> None:
         """The backend was replaced by the snapshot; the log restarts after it."""

@@ -33,6 +33,7 @@ class Operation:
     life: int
     began: int
     is_done: bool = False
+    has_succeeded: bool = False
     waiter: ReadyWaiter | None = None
     """What the API waits with, when the request came through it."""
 
@@ -67,10 +68,11 @@ class Clients:
         member: SimulatedMember = world.choose(running)
         is_write = world.happens(0.6)
         for _ in range(world.between(1, 3)):
-            self._request(client, member, is_write=is_write)
+            self.request(client, member, is_write=is_write)
         world.after(world.between(MILLISECOND, pause_max), self._begin, client, pause_max)
 
-    def _request(self, client: int, member: SimulatedMember, *, is_write: bool) -> None:
+    def request(self, client: int, member: SimulatedMember, *, is_write: bool) -> Operation:
+        """Send one request to a member."""
         world = self._world
         self.operations_count += 1
         number = self.operations_count
@@ -86,6 +88,7 @@ class Clients:
             member.submit(Read((operation,)))
         else:
             self._compare(member, operation)
+        return operation
 
     def _compare(self, member: SimulatedMember, operation: Operation) -> None:
         """Read by a transaction of comparisons only."""
@@ -123,6 +126,7 @@ class Clients:
         index = self._watching.applied.index_of[operation.number]
         self._watching.linearizability.on_write_done(operation.number, index, operation.floor)
         self._watching.durability.on_acknowledged(index)
+        operation.has_succeeded = True
         self.completed_count += 1
 
     def _finish_read(self, member: SimulatedMember, operation: Operation) -> None:
@@ -131,6 +135,7 @@ class Clients:
         self._watching.linearizability.on_read_done(
             operation.number, member.replica.applied_index, operation.floor
         )
+        operation.has_succeeded = True
         self.completed_count += 1
 
     def _settle(self, operation: Operation) -> None:

@@ -33,6 +33,8 @@ of its own (seeds 805211, 10092464071): time counts from when they are through.
 """
 LEASES_END_WITHIN = 20 * SECOND
 NEWCOMERS_END_WITHIN = 20 * SECOND
+REQUEST_TRIES = 20
+"""On a healthy network. A request can still meet an election or a limit."""
 
 
 @dataclass(frozen=True)
@@ -106,6 +108,7 @@ class Cluster:
             world.run_until(end)
         self.faults.heal()
         self._converge()
+        self._shrink_to_one()
         return SeedReport(
             world.seed,
             world.trace_hash(),
@@ -136,6 +139,38 @@ class Cluster:
         # The end of the last lease, say, may still be under way; ``check_end`` says what differs.
         self._wait(self._is_settled, CONVERGE_WITHIN, SECOND // 2)
         self.watching.durability.check_end(self._ends())
+
+    def _shrink_to_one(self) -> None:
+        """Remove all members but one voter, which must serve reads and writes at every size."""
+        members = self._current_members()
+        voters = [m for m in members if m.replica and m.member_id in m.replica.membership.voters]
+        survivor = self.world.choose(voters)
+        for member in members:
+            if member is not survivor:
+                self._remove_during_reads(survivor, member.member_id)
+            self._check_serves(survivor, is_write=False)
+            self._check_serves(survivor, is_write=True)
+
+    def _remove_during_reads(self, survivor: SimulatedMember, leaver_id: int) -> None:
+        def read_and_look() -> bool:
+            assert survivor.replica is not None
+            self.clients.request(0, survivor, is_write=False)
+            return leaver_id not in survivor.replica.membership.members
+
+        for _ in range(REQUEST_TRIES):
+            self.operations.remove(survivor, leaver_id)
+            if self._wait(read_and_look, SECOND, 5 * MILLISECOND):
+                return
+        raise Violation(f"liveness: member {leaver_id} cannot be removed")
+
+    def _check_serves(self, member: SimulatedMember, *, is_write: bool) -> None:
+        def try_request() -> bool:
+            operation = self.clients.request(0, member, is_write=is_write)
+            return self._wait(lambda: operation.has_succeeded, SECOND, 10 * MILLISECOND)
+
+        if not any(try_request() for _ in range(REQUEST_TRIES)):
+            kind = "writes" if is_write else "reads"
+            raise Violation(f"liveness: member {member.member_id} serves no {kind}")
 
     def _wait(self, is_done: Callable[[], bool], within: int, step: int) -> bool:
         """Run until it is done; False when that takes too long, a backlog that shrinks apart."""

@@ -97,8 +97,15 @@ class Operations:
                 kind = MembershipChangeKind.ADD_VOTER
             elif replica.membership.level >= WAITING_VOTERS and world.happens(0.5):
                 target = replace(target, wants_vote=True)
+        self._order(member, kind, target)
+
+    def remove(self, member: SimulatedMember, leaver_id: int) -> None:
+        """Ask a member for a removal."""
+        self._order(member, MembershipChangeKind.REMOVE, Member(MemberId(leaver_id)))
+
+    def _order(self, member: SimulatedMember, kind: MembershipChangeKind, target: Member) -> None:
         text = f"{kind.name} {target.member_id}"
-        world.tell(f"operator asks member {member.member_id}: {text}")
+        self._world.tell(f"operator asks member {member.member_id}: {text}")
         order = Order(text, target.member_id)
         member.submit(ProposeMembership(MembershipChange(kind, target), order))
 

@@ -249,9 +249,7 @@ class Leader:
         reads = self.reads
         if reads.is_out and message.round_id == reads.round_id:
             reads.acks.add(sender)
-            if has_quorum(self._state.voters, reads.acks):
-                self._answer_reads()
-                self.start_read_round()
+            self.advance_reads()
 
     # ---- reads -----------------------------------------------------------------------
 
@@ -270,6 +268,12 @@ class Leader:
             self._answer_reads()
             return
         self._send_heartbeats()
+
+    def advance_reads(self) -> None:
+        """Finish the round that is out if a majority of the current voters has answered it."""
+        if self.reads.is_out and has_quorum(self._state.voters, self.reads.acks):
+            self._answer_reads()
+            self.start_read_round()
 
     def _answer_reads(self) -> None:
         asked, index = self.reads.finish()
