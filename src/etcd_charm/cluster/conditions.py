@@ -209,9 +209,10 @@ class Code(enum.Enum):
     def report(
         self, message: str, remedy: str = "", *, retry_after_s: int | None = None
     ) -> "Condition":
-        """Return a condition of this kind. Unless it is `active`, a timer looks at it again."""
+        """Return a condition of this kind. A timer rechecks problems and pending changes."""
         if retry_after_s is None:
-            retry_after_s = 0 if self.level is Level.ACTIVE else RECHECK_S
+            is_settled = self.level is Level.ACTIVE and self is not Code.CHANGE_PENDING
+            retry_after_s = 0 if is_settled else RECHECK_S
         return Condition(self, self.level, message, remedy, retry_after_s)
 
 

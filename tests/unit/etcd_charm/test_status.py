@@ -18,6 +18,7 @@ from etcd_charm.cluster.facts import (
     Rotation,
 )
 from etcd_charm.cluster.plan import decide
+from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.status import describe, describe_app, list_notes
 from etcd_charm.workload import moves
 from etcd_charm.workload.engines import sync_times
@@ -175,6 +176,14 @@ def test_a_learner_that_holds_up_restarts_is_named():
     known = facts(1, 2, view=seen, wanted="c2")
     assert describe(known, decide(known)).message.endswith("1 joining, no answer from etcd2")
     assert describe_app(known, decide(known)).message.endswith("etcd/0, no answer from etcd2")
+
+
+def test_a_status_that_counts_a_learner_is_checked_again():
+    """The learner's unit may leave without another event."""
+    known = facts(1, 2, view=view(member(0), member(1), member(2, is_learner=True)))
+    report = describe(known, decide(known))
+    assert report.message.endswith("1 joining")
+    assert choose_wake((), report.conditions).after_s == 60
 
 
 def test_a_unit_tells_the_others_while_its_disk_is_full(bench):

@@ -14,7 +14,7 @@ Naming a unit only orders the rollout. The lock is the turn to restart; see `rol
 from collections.abc import Iterator
 from dataclasses import replace
 
-from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
+from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.facts import Facts, Refresh, UnitName, Upgrade, number_of
 from etcd_charm.cluster.steps import UpgradeMember
 
@@ -137,7 +137,7 @@ def list_unit_conditions(facts: Facts) -> Iterator[Condition]:
         yield _describe_failure(facts.unit, own)
     elif own.is_pending:
         text = f"upgrade to {own.staged_version} pending"
-        yield Code.CHANGE_PENDING.report(text, retry_after_s=RECHECK_S)
+        yield Code.CHANGE_PENDING.report(text)
 
 
 def list_app_conditions(facts: Facts) -> Iterator[Condition]:
