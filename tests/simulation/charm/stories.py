@@ -1,6 +1,5 @@
 """How a story of the whole charm begins, what is typed in it, and how its end is judged."""
 
-import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,7 +19,6 @@ from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describ
 from tests.unit.etcd_charm.conftest import DECLARED
 
 SEEDS = 8 * SWEEP
-FIRST = int(os.environ.get("CHARM_SEED", "0"))
 CALM_STEPS = 600
 TYPED = 10
 """Lines that an operator types in one story."""

@@ -362,9 +362,13 @@ class Story:
         return [meant] if is_known and is_own else list(self.histories)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
-def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path, monkeypatch):
+@pytest.fixture(autouse=True)
+def _derive_keys_quickly(monkeypatch):
     monkeypatch.setattr(encryption, "SCRYPT_N", 2)
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_what_is_called_restorable_is_the_history_of_its_snapshot(seed, tmp_path):
     story = Story(seed, tmp_path / "machines")
     steps = (story.write, story.take_snapshot, story.rebuild, story.change_key, story.drop)
     steps += (story.lose_leader, story.come_back, story.join, story.rebuild_unheard)

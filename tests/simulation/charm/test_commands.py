@@ -4,7 +4,6 @@ Replay one story with CHARM_SEED=n.
 """
 
 import itertools
-import os
 from collections.abc import Callable
 from functools import partial
 
@@ -14,7 +13,7 @@ from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members.leaving import Farewell, LeaveDecision, decide_leave
 from etcd_charm.cluster.members.restore import GATHER_S
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import CHARM_SEED, SWEEP
 from tests.simulation.charm.machines import Rules
 from tests.simulation.charm.operator import COMMANDS, Operator
 from tests.simulation.charm.test_convergence import explain, is_converged, settle
@@ -22,7 +21,6 @@ from tests.simulation.charm.world import World
 
 PAIRS = tuple(itertools.product(COMMANDS, repeat=2))
 STORIES = len(PAIRS) * 5 * SWEEP
-FIRST = int(os.environ.get("CHARM_SEED", "0"))
 BATCH = 40
 
 
@@ -86,7 +84,7 @@ def find_fault(world: World, operator: Operator) -> str:
 
 @pytest.mark.parametrize("batch", range(-(-STORIES // BATCH)))
 def test_two_commands_in_a_row_lose_nothing(batch: int) -> None:
-    for seed in range(FIRST + batch * BATCH, FIRST + min(STORIES, (batch + 1) * BATCH)):
+    for seed in range(CHARM_SEED + batch * BATCH, CHARM_SEED + min(STORIES, (batch + 1) * BATCH)):
         world, operator = tell_pair(seed)
         fault = find_fault(world, operator)
         assert not fault, f"{fault}\n{explain(seed, world)}"
@@ -202,11 +200,20 @@ def test_a_rebuild_lets_no_unit_leave_with_the_only_log() -> None:
 
 def test_whoever_comes_after_the_only_member_is_told_that_a_snapshot_helps() -> None:
     """The founder went before anything but its claim was recorded."""
-    world, operator = tell_pair(501_098)
-    assert not find_fault(world, operator)
-    assert [unit.last_report.level for unit in world.staying if unit.last_report] == [
-        Level.BLOCKED
-    ]
+    world = World(0, leader_hears_itself=False)
+    world.faults = False
+    founder = world.add_unit()
+    while not world.clusters:
+        assert world.step()
+    world.remove_unit(founder)
+    settle(world)
+    assert not world.present
+    assert not world.app.cluster_id
+    successor = world.add_unit()
+    settle(world)
+    assert successor.last_report is not None
+    assert successor.last_report.level is Level.BLOCKED
+    assert "restore a snapshot" in successor.last_report.message
 
 
 def forget_living_units(facts: Facts) -> LeaveDecision:

@@ -4,20 +4,17 @@ A seed is one story: units come, go, die, lose data, lose leadership; hooks fail
 the world calms down, and everything must settle. Replay one with CHARM_SEED=n.
 """
 
-import os
-
 import pytest
 
 from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.members.rollout import is_alone
 from etcd_charm.cluster.status import describe
-from tests.kit.sweeps import SWEEP
+from tests.kit.sweeps import CHARM_SEED, SWEEP
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.world import World
 
 SEEDS = 100 * SWEEP
-FIRST = int(os.environ.get("CHARM_SEED", "0"))
 STORMY_STEPS = 150
 CALM_STEPS = 4000
 BATCH = 20
@@ -163,7 +160,7 @@ def is_lost(world: World) -> bool:
 @pytest.mark.parametrize("batch", range(-(-SEEDS // BATCH)))
 def test_units_converge_without_update_status(batch: int) -> None:
     last = min(SEEDS, (batch + 1) * BATCH)
-    for seed in range(FIRST + batch * BATCH, FIRST + last):
+    for seed in range(CHARM_SEED + batch * BATCH, CHARM_SEED + last):
         world = tell_story(seed)
         assert is_converged(world) or is_lost(world), explain(seed, world)
         assert is_lost(world) or not world.list_lost(), explain(seed, world)

@@ -11,9 +11,10 @@ import pytest
 from etcd_charm.cluster.facts import Facts
 from etcd_charm.cluster.members import membership
 from etcd_charm.cluster.members.rebuild import GIVEN_UP, describe_hold, find_obstacle
+from tests.kit.sweeps import CHARM_SEED
 from tests.simulation.charm.actors import Unit
 from tests.simulation.charm.returning_world import ReturningWorld
-from tests.simulation.charm.test_convergence import FIRST, SEEDS, explain, is_converged
+from tests.simulation.charm.test_convergence import SEEDS, explain, is_converged
 
 LINES = 12
 CALM_STEPS = 1000
@@ -79,7 +80,7 @@ def tell_story(seed: int) -> None:
 
 @pytest.mark.parametrize("batch", range(-(-SEEDS // BATCH)))
 def test_storage_that_comes_back_makes_no_second_cluster(batch: int) -> None:
-    for seed in range(FIRST + batch * BATCH, FIRST + min(SEEDS, (batch + 1) * BATCH)):
+    for seed in range(CHARM_SEED + batch * BATCH, CHARM_SEED + min(SEEDS, (batch + 1) * BATCH)):
         try:
             tell_story(seed)
         except AssertionError as fault:

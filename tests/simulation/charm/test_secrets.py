@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from ops import testing
 
+from tests.kit.sweeps import CHARM_SEED
 from tests.simulation.charm.stories import (
-    FIRST,
     SEEDS,
     TYPED,
     begin_story,
@@ -63,7 +63,7 @@ def test_members_resume_join_and_follow_beside_a_spoilt_secret(
             assert "wrong option follow" in agent.status.message
 
 
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS // 8))
+@pytest.mark.parametrize("seed", range(CHARM_SEED, CHARM_SEED + SEEDS // 8))
 def test_whatever_is_typed_while_the_secret_changes_loses_nothing(
     seed: int, tmp_path: Path
 ) -> None:

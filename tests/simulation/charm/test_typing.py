@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.kit.sweeps import CHARM_SEED
 from tests.simulation.charm.authority import Mood
 from tests.simulation.charm.authority_stories import (
     change_mood,
@@ -28,7 +29,6 @@ from tests.simulation.charm.planted import (
     StubbornModel,
 )
 from tests.simulation.charm.stories import (
-    FIRST,
     SEEDS,
     TYPED,
     begin_story,
@@ -50,7 +50,6 @@ FAILED_IN_RECOVERIES = (910049, 2281002)
 PLANTED = (
     (SleepyModel, 3, "it is not valid now"),
     (NegligentModel, 2, "it is not valid now"),
-    (FickleModel, 5, "gives up a related certificate"),
     (HastyModel, 15, "its authority is not trusted"),
     (StubbornModel, 89, "still speaks of an authority"),
 )
@@ -58,12 +57,12 @@ PLANTED = (
 PINNED = {*FAILED_BESIDE_AN_AUTHORITY, *(seed for _, seed, _ in PLANTED)}
 
 
-@pytest.mark.parametrize("seed", [*FAILED_ONCE, *range(FIRST, FIRST + SEEDS)])
+@pytest.mark.parametrize("seed", [*FAILED_ONCE, *range(CHARM_SEED, CHARM_SEED + SEEDS)])
 def test_whatever_is_typed_loses_nothing_and_is_told_truly(seed: int, tmp_path: Path) -> None:
     tell_story(seed, tmp_path)
 
 
-@pytest.mark.parametrize("seed", sorted({*PINNED, *range(FIRST, FIRST + SEEDS // 2)}))
+@pytest.mark.parametrize("seed", sorted({*PINNED, *range(CHARM_SEED, CHARM_SEED + SEEDS // 2)}))
 def test_whatever_is_typed_beside_an_authority_all_reach_each_other(
     seed: int, tmp_path: Path
 ) -> None:
@@ -78,7 +77,28 @@ def test_an_authority_whose_clock_is_corrected_is_asked_again(tmp_path: Path) ->
         end_story(model)
 
 
-@pytest.mark.parametrize("seed", [*FAILED_IN_RECOVERIES, *range(FIRST, FIRST + SEEDS // 4)])
+def test_a_withdrawn_certificate_serves_while_the_authority_is_silent(tmp_path: Path) -> None:
+    def withdraw(kind: type[CertifiedModel]) -> None:
+        folder = tmp_path / kind.__name__
+        folder.mkdir()
+        with begin_story(3, folder, kind, units=1) as model:
+            model.relate(is_legacy=False)
+            come_to_rest(model)
+            change_mood(model, Mood.SILENT)
+            assert model.authority is not None
+            (request,) = model.authority.answers
+            model.authority.withdraw(request)
+            model.tell_units()
+            come_to_rest(model)
+
+    withdraw(CertifiedModel)
+    with pytest.raises(Fault, match="gives up a related certificate"):
+        withdraw(FickleModel)
+
+
+@pytest.mark.parametrize(
+    "seed", [*FAILED_IN_RECOVERIES, *range(CHARM_SEED, CHARM_SEED + SEEDS // 4)]
+)
 @pytest.mark.long
 def test_recoveries_in_any_order_lose_nothing(seed: int, tmp_path: Path) -> None:
     with begin_story(seed, tmp_path, WholeModel, units=3) as model:

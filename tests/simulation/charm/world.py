@@ -26,8 +26,9 @@ from etcd_charm.cluster.facts import (
 )
 from etcd_charm.cluster.interfaces import rotation
 from etcd_charm.cluster.members import rebuild, restore
+from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.status import describe
-from etcd_charm.cluster.steps import MEMBERSHIP_STEPS, Plan, Step, WokenBy
+from etcd_charm.cluster.steps import MEMBERSHIP_STEPS, Plan, Step
 from tests.simulation.charm.actors import BROKEN, OpenHook, Unit
 from tests.simulation.charm.machines import Machines, Rules
 
@@ -311,8 +312,10 @@ class World(Machines):
         unit.absences = plan.absent_since_s
         unit.last_plan = plan
         unit.last_report = describe(self.read_facts(unit, opened, flaky=False), plan)
-        if plan.waiting is not None and plan.waiting.woken_by is WokenBy.TIMER:
-            unit.wake_at_s = self.now_s + max(1, plan.waiting.after_s)
+        waits = [plan.waiting] if plan.waiting else []
+        if timer := choose_wake(waits, unit.last_report.conditions):
+            wake_at_s = self.now_s + max(1, timer.after_s)
+            unit.wake_at_s = min(unit.wake_at_s or wake_at_s, wake_at_s)
         return True
 
     def _check_leavers_follow(self, opened: OpenHook) -> None:
