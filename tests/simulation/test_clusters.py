@@ -25,29 +25,40 @@ _REGRESSIONS = [
     for line in (Path(__file__).parent / "regressions.txt").read_text().splitlines()
     if line and not line.startswith("#")
 ]
-QUICK_MUTANTS = {
-    "ack-before-fsync": (9, 120),
-    "apply-out-of-order": (1, 5),
-    "cache-believed-after-a-failed-sync": (20, 60),
-    "commit-beyond-match": (3, 10),
-    "comparisons-read-locally": (1, 5),
-    "duplicates-applied": (3, 30),
-    "expiry-ends-a-later-lease": (27, 150),
-    "failed-sync-retried": (5, 60),
-    "learner-counted-as-voter": (24, 30),
-    "new-voter-dropped-while-it-fetches": (238, 300),
-    "read-before-own-commit": (3, 30),
-    "sessions-not-in-snapshot": (3, 40),
-    "snapshot-forgets-configuration": (3, 20),
-    "term-not-persisted": (5, 100),
-    "torn-writes": (13, 40),
-    "truncate-on-stale-append": (7, 60),
-    "two-changes-at-once": (17, 100),
-    "vote-not-persisted": (15, 80),
-    "vote-without-log-check": (3, 50),
+FOUND_BY = {
+    "ack-before-fsync": 9,
+    "apply-out-of-order": 1,
+    "cache-believed-after-a-failed-sync": 20,
+    "commit-beyond-match": 3,
+    "comparisons-read-locally": 1,
+    "duplicates-applied": 3,
+    "expiry-ends-a-later-lease": 27,
+    "failed-sync-retried": 5,
+    "leader-counts-unsynced": 166,
+    "learner-counted-as-voter": 24,
+    "lease-revoked-by-a-deposed-leader": 18,
+    "level-raised-over-older-members": 1,
+    "new-leader-gives-leases-no-time": 1,
+    "new-voter-dropped-while-it-fetches": 238,
+    "old-term-committed-by-count": 181,
+    "read-before-own-commit": 3,
+    "read-joins-old-round": 84,
+    "read-waits-for-a-removed-voter": 8,
+    "read-without-quorum": 24,
+    "removed-voter-counted": 13,
+    "sessions-not-in-snapshot": 3,
+    "snapshot-forgets-configuration": 3,
+    "term-not-persisted": 5,
+    "torn-writes": 13,
+    "truncate-on-stale-append": 7,
+    "two-changes-at-once": 17,
+    "vote-not-persisted": 15,
+    "vote-without-log-check": 3,
 }
-"""Mutants that are found soon: the seed that finds it, tried first, and the seeds within which one
-must when that one no longer does. The others are left to ``./run simulate --mutant``."""
+"""A seed that finds each planted bug. If it no longer does, one of the first ``SEARCHED`` must."""
+SEARCHED = 300
+TOO_RARE = {"checkpoint-under-way-ignored", "vote-request-before-fsync"}
+"""See docs/explanation/simulation.md."""
 
 
 def _check(outcome: SeedReport | Failure) -> SeedReport:
@@ -71,10 +82,9 @@ def test_regression(seed: int) -> None:
     _check(run_seed(seed))
 
 
-@pytest.mark.parametrize("mutant", sorted(QUICK_MUTANTS))
+@pytest.mark.parametrize("mutant", sorted(FOUND_BY))
 def test_planted_bug_is_found(mutant: str) -> None:
-    known, limit = QUICK_MUTANTS[mutant]
-    for seed in (known, *range(1, limit + 1)):
+    for seed in (FOUND_BY[mutant], *range(1, SEARCHED + 1)):
         outcome = run_seed(seed, mutant)
         if isinstance(outcome, Failure):
             assert "DID NOT REPEAT" not in outcome.reason
@@ -83,8 +93,8 @@ def test_planted_bug_is_found(mutant: str) -> None:
     pytest.fail(f"{mutant} was not found")
 
 
-def test_every_quick_mutant_exists() -> None:
-    assert set(QUICK_MUTANTS) <= set(MUTANTS)
+def test_every_planted_bug_is_listed() -> None:
+    assert set(FOUND_BY) | TOO_RARE == set(MUTANTS)
 
 
 def test_a_seed_gives_the_same_trace_under_any_hash_seed() -> None:

@@ -161,6 +161,14 @@ def _join_round(self: ReadRounds, request: ReadRequest) -> None:
     (self._asked if self.is_out else self._gathered).append(request)
 
 
+_advance_reads = Leader.advance_reads
+
+
+def _await_a_reply(self: Leader) -> None:
+    if len(self.reads.acks) > 1:
+        _advance_reads(self)
+
+
 def _ignore_what_is_under_way(_: LeaseClock, lease: Lease) -> bool:
     return lease.remaining_s < lease.granted_s
 
@@ -192,6 +200,7 @@ _REPLACEMENTS: dict[str, list[Replacement]] = {
     "apply-out-of-order": [(LogView, "slice_applicable", _swap_neighbours)],
     "comparisons-read-locally": [(v3_kv, "may_read_locally", _always)],
     "read-joins-old-round": [(ReadRounds, "gather", _join_round)],
+    "read-waits-for-a-removed-voter": [(Leader, "advance_reads", _await_a_reply)],
     "lease-revoked-by-a-deposed-leader": [(Lessor, "is_void", _never)],
     "new-leader-gives-leases-no-time": [(LeaseClock, "start", _start_without_time)],
     "checkpoint-under-way-ignored": [(LeaseClock, "is_noted", _ignore_what_is_under_way)],
