@@ -31,7 +31,11 @@ NETWORK = os.environ.get("JUJU_NETWORK", "ipv4")
 
 
 class Model(jubilant.Juju):
-    """What cannot come right is not waited for: a machine that does not start ends a wait."""
+    """Waits long for a slow machine, and not at all for one that cannot start."""
+
+    def run(self, unit, action, params=None, *, wait=TIMEOUT_S):
+        """Juju's default of a minute includes the hooks that run before the action."""
+        return super().run(unit, action, params, wait=wait)
 
     def wait(
         self,

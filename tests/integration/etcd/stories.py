@@ -21,8 +21,8 @@ WRITE_INTERVAL_S = 0.2
 
 
 def message_of(found: jubilant.statustypes.StatusInfo) -> str:
-    """A status message without the note on a filling disk: that disk may be the host's."""
-    return re.sub(r"[,;] disk \d+ % full", "", found.message)
+    """A status message without the notes on a filling or slow disk: that disk may be the host's."""
+    return re.sub(r"[,;] (disk \d+ % full|slow disk: [^,;]+)", "", found.message)
 
 
 def is_healthy(status: jubilant.Status, members: int, app: str = "etcd") -> bool:

@@ -120,7 +120,7 @@ def test_the_engine_etcd_goes_back_to_a_revision_too(juju, store, tmp_path):
     programs = {name: str(find_program(name)) for name in ("etcd", "etcdctl")}
     juju.deploy(ETCD, "real-etcd", config={"engine": "etcd"}, resources=programs)
     juju.integrate("real-etcd:s3-parameters", PROVIDER)
-    wait_for_app(juju, "real-etcd", "active", "archived changes need a snapshot")
+    wait_for_app(juju, "real-etcd", "active", "recovery needs a snapshot")
     keys = Keys(juju, tmp_path, "real-etcd")
     assert "id" in juju.run("real-etcd/0", "snapshot").results["snapshot"]
     good = keys.put("kept", "for ever")
@@ -138,7 +138,7 @@ def test_no_change_is_missing_after_the_machine_of_the_leader_is_lost(juju, stor
     wait_healthy(juju, 3, "trio")
     keys = Keys(juju, tmp_path, "trio")
     leader = leader_of(juju.status(), "trio")
-    wait_for_app(juju, "trio", "active", "archived changes need a snapshot")
+    wait_for_app(juju, "trio", "active", "recovery needs a snapshot")
     assert "id" in juju.run(leader, "snapshot").results["snapshot"]
     for number in range(50):
         keys.put("counted", str(number))

@@ -273,7 +273,7 @@ def test_a_survivor_that_was_started_without_a_quorum_is_rebuilt_from(juju, tmp_
     juju.remove_unit(lost, force=True)
     juju.wait(lambda status: lost not in status.apps["etcd"].units, successes=1)
     juju.exec("systemctl restart --no-block etcd-member", unit=survivor)
-    juju.run(survivor, "rebuild-cluster", {"confirm": cluster_id}, wait=120)
+    juju.run(survivor, "rebuild-cluster", {"confirm": cluster_id})
     wait_healthy(juju, 1)
     assert Keys(juju, tmp_path).get("last") == "kept"
 

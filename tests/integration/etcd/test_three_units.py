@@ -187,10 +187,7 @@ def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys
     good = keys.put("kept", "after the snapshot")
     mistake = keys.put("kept", "by mistake")
     juju.wait(lambda _: reaches(juju, leader, mistake), successes=1)
-    assert (
-        juju.run(leader, "restore", {"revision": good}, wait=300).results["restore"]["state"]
-        == "started"
-    )
+    assert juju.run(leader, "restore", {"revision": good}).results["restore"]["state"] == "started"
     wait_settled(juju, 3)
     assert keys.get("kept") == "after the snapshot"
     assert keys.put("restored", "yes") > mistake, "revisions never go back"

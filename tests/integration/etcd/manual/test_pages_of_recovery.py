@@ -62,7 +62,7 @@ def undo_a_restore(juju, shell: Shell, app: str, engine: str) -> None:
     path = juju.run(leader, "snapshot").results["snapshot"]["path"]
     keys.put(f"last/{app}", "write")
     run_on_unit(juju, leader, "rm -f /home/ubuntu/etcd-data-before-restore-*")
-    juju.run(leader, "restore", {"path": path, "allow-revision-rollback": True}, wait=300)
+    juju.run(leader, "restore", {"path": path, "allow-revision-rollback": True})
     wait_idle(juju, 3, app)
     assert keys.get(f"last/{app}") is None
     page = Page("docs/how-to/undo-a-restore.md", shell)
