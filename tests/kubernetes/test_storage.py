@@ -19,6 +19,8 @@ from tests.kit.go import go, needs_go
 
 ENGINE = Path(sys.executable).with_name("raftkvd")
 TIME_LIMIT = "30m"
+RACY = "TestHistogramCacheReadWait"
+"""It uses no server, and fails whenever a goroutine takes over 10 ms to start."""
 _OUTCOME = re.compile(r"^--- (PASS|FAIL|SKIP): (\S+)", re.MULTILINE)
 
 pytestmark = [pytest.mark.long, needs_go]
@@ -28,7 +30,7 @@ pytestmark = [pytest.mark.long, needs_go]
     ("package", "least"),
     [
         ("storage/etcd3", 70),
-        ("storage/cacher", 135),
+        ("storage/cacher", 134),
         ("storage/storagebackend/factory", 6),
         ("registry/generic/registry", 50),
     ],
@@ -40,7 +42,7 @@ def test_package(package: str, least: int, modules: Path, tmp_path: Path) -> Non
     log = tmp_path / "engine.log"
     with (tmp_path / "output").open("w+") as output:
         process = subprocess.Popen(
-            [tmp_path / "tests", "-test.v", f"-test.timeout={TIME_LIMIT}"],
+            [tmp_path / "tests", "-test.v", f"-test.timeout={TIME_LIMIT}", f"-test.skip={RACY}"],
             cwd=go(modules, "list", "-f", "{{.Dir}}", name),
             env={**os.environ, "ENGINE": str(ENGINE), "ENGINE_LOG": str(log)},
             stdout=output,
