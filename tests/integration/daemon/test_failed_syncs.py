@@ -64,9 +64,14 @@ class ThinDisk:
         return self
 
     def __exit__(self, *_: object) -> None:
-        run("umount", self.place)
+        self._unmount()
         run("losetup", "--detach", self._device)
-        run("umount", self._pool)
+        run("umount", "--lazy", self._pool)  # the kernel may detach the device later
+
+    def _unmount(self) -> None:
+        """A container that started meanwhile has a copy of the mount, which goes with the directory."""
+        run("umount", self.place)
+        self.place.rmdir()
 
     @contextlib.contextmanager
     def full_pool(self) -> Iterator[None]:
@@ -83,7 +88,8 @@ class ThinDisk:
 
     def cut_power(self) -> None:
         """Only what the device has is left; nobody may have a file open."""
-        run("umount", self.place)
+        self._unmount()
+        self.place.mkdir()
         run("mount", "-o", "nodiscard", self._device, self.place)
 
 
