@@ -17,7 +17,7 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from kvclient import Client
-from tests.integration.daemon.test_nothing_blocks import LAG_MAX_S, longest_lag_s
+from tests.integration.daemon.test_nothing_blocks import choose_lag_max_s, longest_lag_s
 from tests.integration.daemon.test_special_requests import ask as ask_and_half_close
 from tests.kit.servers import Cluster
 from tests.kit.wire import Wire
@@ -148,7 +148,6 @@ class Reader(threading.Thread):
         self.status = stream.headers.get(b"grpc-status", b"")
 
 
-@pytest.mark.long
 def test_eight_huge_ranges_cost_little_memory_and_delay_nobody(tmp_path: Path) -> None:
     flags = ["--quota-backend-bytes=8589934592"]
     with Cluster("raftkv", tmp_path, 3, flags) as cluster:
@@ -164,14 +163,14 @@ def test_eight_huge_ranges_cost_little_memory_and_delay_nobody(tmp_path: Path) -
                 for _ in range(READERS)
             ]
             longest_lag_s(leader)
-            grown = 0
+            grown, faults = 0, leader.count_major_faults()
             with TimedWriter(leader.client_url) as writer:
                 for reader in readers:
                     reader.start()
                 while any(reader.is_alive() for reader in readers):
                     grown = max(grown, leader.resident_bytes(own=True) - before)
                     readers[0].join(0.05)
-            lag_s = longest_lag_s(leader)
+            lag_s, lag_max_s = longest_lag_s(leader), choose_lag_max_s(leader, faults)
             assert [reader.status for reader in readers] == [b"0"] * READERS
             assert all(reader.count_bytes > HUGE_MIB * MIB for reader in readers)
             assert client.status().raft_term == term
@@ -181,7 +180,7 @@ def test_eight_huge_ranges_cost_little_memory_and_delay_nobody(tmp_path: Path) -
         f"{max(writer.puts_s) * 1000:.0f} ms"
     )
     assert grown <= EXTRA_BYTES_MAX
-    assert lag_s < LAG_MAX_S
+    assert lag_s < lag_max_s
 
 
 @pytest.mark.parametrize("method", [b"KV/Range", b"KV/RangeStream"])

@@ -24,6 +24,8 @@ pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace i
 GIVEN_AWAY_S = 3.0
 WRITES = 3000
 SLOW_S = 60.0
+SYNC_JITTER_S = 0.005
+"""With three fast disks a commit skips the slowest sync. With two it waits for both."""
 ELECTION = ["--heartbeat-interval=100", "--election-timeout=1000"]
 
 
@@ -123,12 +125,11 @@ def test_one_slow_disk_moves_no_term_and_slows_nobody(tmp_path: Path) -> None:
                 assert client.status().raft_term == term
         slow_s = p99_s(writer, since)
         print(f"p99 with three fast disks {fast_s * 1000:.1f} ms, with two {slow_s * 1000:.1f} ms")
-        assert slow_s <= 1.5 * fast_s
+        assert slow_s <= 1.5 * fast_s + SYNC_JITTER_S
         writer.stop()
         assert writer.lost(others) == []
 
 
-@pytest.mark.long
 def test_leadership_moves_off_the_slowest_disk(tmp_path: Path) -> None:
     flags = ["--heartbeat-interval=50", "--election-timeout=500"]
     with Cluster("raftkv", tmp_path, size=3, flags=flags) as cluster:
