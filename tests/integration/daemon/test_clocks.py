@@ -45,7 +45,7 @@ def is_put_v2(member: Process, key: str, ttl_s: int) -> bool:
     return True
 
 
-@pytest.mark.parametrize("offset_s", [DAY_S, pytest.param(-DAY_S, marks=pytest.mark.long)])
+@pytest.mark.parametrize("offset_s", [DAY_S, -DAY_S])
 def test_a_day_forward_or_back_ends_nothing_early_or_late(tmp_path: Path, offset_s: int) -> None:
     assert LIBRARY is not None
     with Cluster("raftkv", tmp_path, size=3) as cluster:

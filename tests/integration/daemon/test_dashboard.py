@@ -84,7 +84,6 @@ def test_members_leader_and_latency(cluster: Cluster, browser: Browser, tmp_path
     assert browser.evaluate(back) != dark
 
 
-@pytest.mark.long
 @needs_browser
 def test_a_follower_points_to_the_leader(cluster: Cluster, browser: Browser) -> None:
     leader = leader_of(cluster)
@@ -113,7 +112,6 @@ def test_keys_of_v3_are_listed_read_and_watched(cluster: Cluster, browser: Brows
     wait_for(lambda: browser.text("#detail pre") == "<b>markup</b>", WAIT_S, "markup is text")
 
 
-@pytest.mark.long
 @needs_browser
 def test_who_keeps_it_busy(cluster: Cluster, browser: Browser) -> None:
     browser.click("#requests summary")
@@ -130,7 +128,6 @@ def test_who_keeps_it_busy(cluster: Cluster, browser: Browser) -> None:
     assert "User" in browser.text("#requests-user")
 
 
-@pytest.mark.long
 @needs_browser
 def test_every_key_can_be_reached(cluster: Cluster, browser: Browser) -> None:
     with cluster.client() as client:
@@ -144,7 +141,6 @@ def test_every_key_can_be_reached(cluster: Cluster, browser: Browser) -> None:
     assert browser.evaluate("document.querySelector('#more').hidden")
 
 
-@pytest.mark.long
 @needs_browser
 def test_directories_of_v2_are_entered_and_watched(cluster: Cluster, browser: Browser) -> None:
     browser.click("#tab-v2")
@@ -162,7 +158,6 @@ def test_directories_of_v2_are_entered_and_watched(cluster: Cluster, browser: Br
     wait_for(is_seen, WAIT_S, "the event")
 
 
-@pytest.mark.long
 @needs_browser
 def test_a_dead_member_is_shown_as_dead(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster, Browser() as browser:
@@ -195,7 +190,6 @@ def test_a_dead_member_is_shown_as_dead(tmp_path: Path) -> None:
         browser.screenshot(Path(os.environ.get("SCREENSHOTS", tmp_path)) / "dashboard-dead.png")
 
 
-@pytest.mark.long
 @needs_browser
 def test_the_alarm_of_a_promotion_is_no_damage(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client, Browser() as browser:
@@ -208,7 +202,6 @@ def test_the_alarm_of_a_promotion_is_no_damage(tmp_path: Path) -> None:
         wait_for(lambda: browser.text("#health") == "corrupt", WAIT_S, "the damage")
 
 
-@pytest.mark.long
 @needs_browser
 def test_a_retired_cluster_is_not_called_healthy(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, Browser() as browser:

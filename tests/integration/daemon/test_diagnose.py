@@ -583,7 +583,6 @@ def is_about_host(problem: dict) -> bool:
     return any(cause in problem["what"] for cause in causes)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", CASES)
 def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) -> None:
     inflict, expected = CASES[name]
@@ -611,7 +610,6 @@ def test_the_right_cause_comes_first(name: str, tmp_path: Path, capsys: Output) 
     assert expected in told.partition("\n")[0], told
 
 
-@pytest.mark.long
 def test_a_quiet_cluster_has_nothing_unusual(tmp_path: Path, capsys: Output) -> None:
     with Cluster("raftkv", tmp_path, 3) as cluster:
         url = cluster.endpoints[0]
@@ -623,7 +621,6 @@ def test_a_quiet_cluster_has_nothing_unusual(tmp_path: Path, capsys: Output) -> 
         )
 
 
-@pytest.mark.long
 def test_an_expired_certificate_is_named(tmp_path: Path) -> None:
     cluster = TlsCluster(tmp_path, has_plain=True)
     ends = datetime.now(timezone.utc) + timedelta(seconds=SAMPLES * INTERVAL_S + 15)

@@ -18,7 +18,6 @@ SLACK_S = 0.05
 """What a busy machine adds now and then."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("kind", "requests"), [("put", 8000), ("range", 1000), ("lease", 100)])
 def test_a_flood_of_one_client_is_no_worse_than_that_of_a_hundred(
     kind: str, requests: int, tmp_path: Path

@@ -90,7 +90,6 @@ def test_refused_while_a_majority_lives(tmp_path: Path) -> None:
         cluster.wait_healthy()
 
 
-@pytest.mark.long
 def test_another_cluster_at_a_lost_address_makes_no_majority(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=2) as cluster:
         survivor, lost = cluster.members
@@ -104,7 +103,6 @@ def test_another_cluster_at_a_lost_address_makes_no_majority(tmp_path: Path) -> 
         start_forced(survivor)
 
 
-@pytest.mark.long
 def test_a_learner_is_refused_while_the_only_voter_lives(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
         voter = cluster.members[0]

@@ -219,7 +219,6 @@ def test_etcdctl_through_the_proxy(proxy: Proxy) -> None:
     assert "created" not in run("lease", "grant", "60")
 
 
-@pytest.mark.long
 def test_members_come_and_go_and_a_watch_misses_nothing(cluster: Cluster, proxy: Proxy) -> None:
     seen: list[bytes] = []
     with cluster.client([proxy.url]) as client:
@@ -340,7 +339,6 @@ def test_both_sides_with_tls(tmp_path: Path) -> None:
             member.kill()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("flag", "text"),
     [("--endpoints=", "--endpoints is empty"), ("--endpoints=ftp://x", "must be http"),

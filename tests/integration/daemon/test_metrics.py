@@ -179,7 +179,6 @@ def failures(url: str) -> list[int]:
     return [int(count) for count in found]
 
 
-@pytest.mark.long
 def test_the_time_that_a_member_was_away_is_no_round_trip(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, 3) as cluster:
         leader, lost = cluster.members[0], cluster.members[2]

@@ -111,7 +111,6 @@ def test_directory_of_etcd_is_not_touched(tmp_path: Path, count: int, wal_dir: s
     assert set((tmp_path / "d").rglob("*")) == before
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("engine", ["etcd", "newest"])
 def test_a_member_starts_after_an_etcd_has_failed_there(tmp_path: Path, engine: str) -> None:
     if (etcd := command_of(engine)) is None:
@@ -128,7 +127,6 @@ def test_a_member_starts_after_an_etcd_has_failed_there(tmp_path: Path, engine: 
         assert client.get(b"k") == b"v"
 
 
-@pytest.mark.long
 def test_data_of_both_engines_is_the_operators_choice(tmp_path: Path) -> None:
     """An etcd finds no log of ours if that has a directory of its own, and founds a cluster."""
     if command_of("etcd") is None:

@@ -119,7 +119,6 @@ def make_slow_to_copy(cluster: Cluster, client: Client, size_mib: int) -> None:
     wait_for(is_trimmed, 60, "the log lacks its beginning")
 
 
-@pytest.mark.long
 def test_a_new_voter_may_fetch_the_state_for_longer_than_it_may_stay_away(tmp_path: Path) -> None:
     flags = [*SLOW_COPIES, "--new-voter-timeout=6s"]
     with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:

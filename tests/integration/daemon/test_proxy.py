@@ -145,7 +145,6 @@ def test_a_directory_of_a_member_is_refused(cluster: Cluster, tmp_path: Path) ->
     assert "holds a member" in done.stderr
 
 
-@pytest.mark.long
 def test_the_next_member_is_asked_and_a_former_list_is_enough(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3) as cluster:
         first = f"m0={cluster.members[0].peer_url}"

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from kvclient import Client, KvClientError
 from tests.kit.relayed_cluster import RelayedCluster
 from tests.kit.servers import Cluster
@@ -19,7 +17,6 @@ def has(client: Client, key: str) -> bool:
         return False  # it has no leader, or is being filled
 
 
-@pytest.mark.long
 def test_it_gets_past_a_revision_that_travels_longer_than_an_election_timeout(
     tmp_path: Path,
 ) -> None:

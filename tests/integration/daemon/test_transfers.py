@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
 from kvclient import Client
 from tests.integration.daemon.test_restore import put_v2, read_v2
 from tests.integration.daemon.test_versions import hash_at
@@ -71,7 +69,6 @@ def test_a_snapshot_goes_to_the_address_that_answers(tmp_path: Path) -> None:
         assert "installed snapshot" in behind.log.read_text()
 
 
-@pytest.mark.long
 def test_a_transfer_goes_on_where_it_broke_off(tmp_path: Path) -> None:
     with one_behind(tmp_path, 24, 4 * MIB) as (cluster, behind):
         behind.start()
@@ -90,7 +87,6 @@ def test_a_transfer_goes_on_where_it_broke_off(tmp_path: Path) -> None:
         assert not list((tmp_path / "m0" / "member").glob("spool-*"))
 
 
-@pytest.mark.long
 def test_a_slow_transfer_does_not_make_the_file_grow(tmp_path: Path) -> None:
     with one_behind(tmp_path, 48, 4 * MIB) as (cluster, behind):
         leader = cluster.members[0]
@@ -122,7 +118,6 @@ def test_a_slow_transfer_does_not_make_the_file_grow(tmp_path: Path) -> None:
         assert read_v2(behind, "n1")
 
 
-@pytest.mark.long
 def test_what_is_written_during_a_transfer_follows_from_files(tmp_path: Path) -> None:
     """Memory holds 256 MiB of it. Without the rest, the state would have to be sent once more."""
     with one_behind(tmp_path, 24, MIB) as (cluster, behind):
@@ -146,7 +141,6 @@ def test_what_is_written_during_a_transfer_follows_from_files(tmp_path: Path) ->
         assert log.count("what was written since index") == 1
 
 
-@pytest.mark.long
 def test_who_restarts_in_a_large_store_gets_no_copy_of_it(tmp_path: Path) -> None:
     flags = [f"--snapshot-count={ENTRIES_KEPT}"]
     with Cluster("raftkv", tmp_path, size=3, flags=flags) as cluster:

@@ -11,8 +11,6 @@ import time
 from collections import deque
 from pathlib import Path
 
-import pytest
-
 from etcdwire import messages as m
 from etcdwire.http import grpc
 from etcdwire.protobuf import decode, encode
@@ -31,7 +29,6 @@ SLOW_BYTES_MAX = 16 * MIB
 LIMIT_S = 120.0
 
 
-@pytest.mark.long
 def test_watches_beside_large_ranges_are_soon_told_everything(tmp_path: Path) -> None:
     authority = Authority(tmp_path, "servers")
     certificate = authority.issue("server")

@@ -27,7 +27,6 @@ def has_workers(member: Process) -> bool:
     return len(member.workers()) == WORKERS
 
 
-@pytest.mark.long
 def test_killed_workers_lose_no_acknowledged_write(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path, size=3, flags=[f"--workers={WORKERS}"]) as cluster:
         cluster.lead(cluster.members[0])
@@ -160,7 +159,6 @@ def test_the_end_of_a_request_that_is_too_large_is_no_request(tmp_path: Path) ->
             assert put(b"value=first") == b"201"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_worker_that_is_starting_leaves_signals_to_its_member(
     number: int, tmp_path: Path

@@ -84,7 +84,6 @@ def test_a_fork_that_python_does_not_know_of(cluster: Cluster) -> None:
         assert has_succeeded(child)
 
 
-@pytest.mark.long
 def test_a_fork_while_other_threads_call(cluster: Cluster) -> None:
     is_over = threading.Event()
     with cluster.client() as client:
@@ -206,7 +205,6 @@ def test_a_child_releases_what_it_took_within_a_block_of_its_parent(cluster: Clu
 
 
 @pytest.mark.parametrize("fork", FORKS.values(), ids=FORKS)
-@pytest.mark.long
 def test_a_watch_with_a_time_limit_ends_in_both(cluster: Cluster, fork: Callable[[], int]) -> None:
     with cluster.client() as client, client.watch_key("quiet", timeout_s=1) as changes:
 

@@ -116,7 +116,6 @@ def test_a_wait_that_takes_too_long_ends_a_candidacy(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
-@pytest.mark.long
 def test_a_silent_server_ends_a_candidacy_and_its_lease_ends_by_itself(
     cluster: Cluster, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -154,7 +153,6 @@ def test_a_silent_server_ends_a_candidacy_and_its_lease_ends_by_itself(
         wait_for(lambda: queue(client, name) == 1, 10, "the lease has ended")
 
 
-@pytest.mark.long
 def test_a_wait_outlasts_an_outage(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as alone, alone.client() as client:
         (member,) = alone.members

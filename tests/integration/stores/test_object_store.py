@@ -105,7 +105,6 @@ def test_the_oldest_go_and_no_others(server: BucketServer, tmp_path: Path) -> No
     assert len(store.list_snapshots("test-etcd2")) == 4
 
 
-@pytest.mark.long
 def test_what_is_deleted_in_a_bucket_with_versions_stays_as_a_former_version(
     server: BucketServer, tmp_path: Path
 ) -> None:
@@ -138,7 +137,6 @@ def list_unfinished(store: ObjectStore) -> list[Any]:
         return list(client._list_multipart_uploads("backups").uploads)
 
 
-@pytest.mark.long
 def test_of_an_upload_that_was_killed_nothing_is_seen_and_nothing_stays(
     server: BucketServer, archive: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -99,7 +99,6 @@ def test_killed_between_steps(undisturbed: tuple[int, dict[str, list[str]]], sho
         kill_at(short / str(at), at, "torn" if at % 2 else "after", hooks)
 
 
-@pytest.mark.long
 def test_killed_again_and_again(
     undisturbed: tuple[int, dict[str, list[str]]], short: Path
 ) -> None:
@@ -114,7 +113,6 @@ def test_killed_again_and_again(
     assert all(lines.count("install -") == 1 for lines in told(short / "again").values())
 
 
-@pytest.mark.long
 def test_killed_between_every_two_steps(
     undisturbed: tuple[int, dict[str, list[str]]], short: Path
 ) -> None:
