@@ -11,7 +11,7 @@ config = {
     "name": "pg0",
     "scope": f"batman-{kind}",
     "namespace": "/service/",
-    "ttl": 10,
+    "ttl": 60,
     "loop_wait": 2,
     "retry_timeout": 5,
     kind: {
@@ -28,34 +28,36 @@ config = {
     },
 }
 dcs = get_dcs(config)
+
+
+def read_cluster(is_current):
+    """Patroni reads from a watch's cache or from any member, so it sees its own writes late."""
+    deadline_s = time.monotonic() + 30
+    while not is_current(found := dcs.get_cluster()):
+        assert time.monotonic() < deadline_s, found
+        time.sleep(0.05)
+    return found
+
+
 assert dcs.initialize(create_new=True, sysid="7001")
 assert not dcs.initialize(create_new=True, sysid="7002")
 assert dcs.touch_member({"conn_url": "postgres://pg0", "state": "running", "role": "primary"})
 assert dcs.attempt_to_acquire_leader()
-cluster = dcs.get_cluster()
+cluster = read_cluster(lambda one: one.initialize and one.members and one.leader)
 assert cluster.initialize == "7001"
 assert cluster.leader.name == "pg0"
 assert dcs.update_leader(cluster, 12345)
 assert dcs.set_config_value('{"ttl": 10}')
 assert dcs.set_history_value('[[1, 2, "x"]]')
 assert dcs.set_failover_value('{"member": "pg1"}')
-for _ in range(20):
-    cluster = dcs.get_cluster()
-    if cluster.config and cluster.failover and cluster.status.last_lsn == 12345:
-        break
-    time.sleep(0.2)
+cluster = read_cluster(lambda one: one.config and one.failover and one.status.last_lsn)
 assert cluster.config.data == {"ttl": 10}
 assert cluster.status.last_lsn == 12345
 assert [member.name for member in cluster.members] == ["pg0"]
 assert dcs.set_sync_state_value('{"leader": "pg0"}')
 assert dcs.delete_sync_state()
 assert dcs.delete_leader(cluster.leader)
-for _ in range(20):
-    cluster = dcs.get_cluster()
-    if cluster.is_unlocked():
-        break
-    time.sleep(0.2)
-assert cluster.is_unlocked()
+read_cluster(lambda one: one.is_unlocked())
 assert dcs.delete_cluster()
 print("ok", flush=True)
 os._exit(0)  # its watcher threads would wait
