@@ -6,6 +6,7 @@ import contextlib
 import os
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -37,6 +38,15 @@ def small_disk(place: Path, kind: str = "ext4", size_mib: int = 0) -> Iterator[P
     finally:
         subprocess.run(["umount", str(place)], check=True, timeout=30)
         image.unlink()
+
+
+@contextlib.contextmanager
+def ram_disk(needed_gib: int) -> Iterator[Path]:
+    """A directory in memory, for time limits: no sync or page fault waits for the host's disk."""
+    if shutil.disk_usage("/dev/shm").free < needed_gib << 30:
+        pytest.skip(f"/dev/shm has less than {needed_gib} GiB free")
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as name:
+        yield Path(name)
 
 
 @contextlib.contextmanager

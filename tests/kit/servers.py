@@ -122,12 +122,6 @@ class Process:
         assert found is not None
         return int(found[1]) << 10
 
-    def count_major_faults(self) -> int:
-        """How often its event loop has waited for a page from the disk."""
-        assert self.process is not None
-        stat = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/stat").read_text()
-        return int(stat.rpartition(")")[2].split()[9])
-
     def workers(self) -> list[int]:
         """The processes that carry its client connections."""
         assert self.process is not None

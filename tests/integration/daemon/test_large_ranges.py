@@ -17,8 +17,9 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.protobuf import decode, encode
 from kvclient import Client
-from tests.integration.daemon.test_nothing_blocks import choose_lag_max_s, longest_lag_s
+from tests.integration.daemon.test_nothing_blocks import LAG_MAX_S, longest_lag_s
 from tests.integration.daemon.test_special_requests import ask as ask_and_half_close
+from tests.kit.disks import ram_disk
 from tests.kit.servers import Cluster
 from tests.kit.wire import Wire
 from tests.kit.writer import MIB, TimedWriter, fill
@@ -148,9 +149,9 @@ class Reader(threading.Thread):
         self.status = stream.headers.get(b"grpc-status", b"")
 
 
-def test_eight_huge_ranges_cost_little_memory_and_delay_nobody(tmp_path: Path) -> None:
+def test_eight_huge_ranges_cost_little_memory_and_delay_nobody() -> None:
     flags = ["--quota-backend-bytes=8589934592"]
-    with Cluster("raftkv", tmp_path, 3, flags) as cluster:
+    with ram_disk(8) as folder, Cluster("raftkv", folder, 3, flags) as cluster:
         leader = cluster.members[0]
         cluster.lead(leader)
         with Client([leader.client_url], timeout_s=60) as client:
@@ -163,14 +164,14 @@ def test_eight_huge_ranges_cost_little_memory_and_delay_nobody(tmp_path: Path) -
                 for _ in range(READERS)
             ]
             longest_lag_s(leader)
-            grown, faults = 0, leader.count_major_faults()
+            grown = 0
             with TimedWriter(leader.client_url) as writer:
                 for reader in readers:
                     reader.start()
                 while any(reader.is_alive() for reader in readers):
                     grown = max(grown, leader.resident_bytes(own=True) - before)
                     readers[0].join(0.05)
-            lag_s, lag_max_s = longest_lag_s(leader), choose_lag_max_s(leader, faults)
+            lag_s = longest_lag_s(leader)
             assert [reader.status for reader in readers] == [b"0"] * READERS
             assert all(reader.count_bytes > HUGE_MIB * MIB for reader in readers)
             assert client.status().raft_term == term
@@ -180,7 +181,7 @@ def test_eight_huge_ranges_cost_little_memory_and_delay_nobody(tmp_path: Path) -
         f"{max(writer.puts_s) * 1000:.0f} ms"
     )
     assert grown <= EXTRA_BYTES_MAX
-    assert lag_s < lag_max_s
+    assert lag_s < LAG_MAX_S
 
 
 @pytest.mark.parametrize("method", [b"KV/Range", b"KV/RangeStream"])

@@ -9,7 +9,6 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable
 from itertools import islice
-from pathlib import Path
 
 import pytest
 
@@ -17,6 +16,7 @@ from etcdwire import messages as m
 from etcdwire.http import grpc
 from etcdwire.protobuf import encode
 from kvclient import Client, RequestError
+from tests.kit.disks import ram_disk
 from tests.kit.servers import Cluster, Process
 from tests.kit.standstill import Standstill
 from tests.kit.writer import TimedWriter
@@ -26,9 +26,7 @@ PER_TXN = 128
 LARGE_VALUES = 2000
 LARGE_BYTES = 200 << 10
 LAG_MAX_S = 0.02
-"""No turn of the loop takes longer while the store is in the page cache."""
-COLD_LAG_MAX_S = 0.25
-"""Otherwise the disk decides. This is a quarter of the election timeout."""
+"""No turn of the loop takes longer, unless it waits for the disk (ADR 10)."""
 
 
 def fill(client: Client, count: int) -> None:
@@ -49,14 +47,10 @@ def longest_lag_s(member: Process) -> float:
     return member.read_number("raftkv_loop_longest_lag_seconds")
 
 
-def choose_lag_max_s(member: Process, faults_before: int) -> float:
-    return COLD_LAG_MAX_S if member.count_major_faults() > faults_before else LAG_MAX_S
-
-
-def test_no_request_costs_the_leader_its_place(tmp_path: Path) -> None:
+def test_no_request_costs_the_leader_its_place() -> None:
     quota = "--quota-backend-bytes=8589934592"
     too_slow = []
-    with Cluster("raftkv", tmp_path, size=3, flags=[quota]) as cluster:
+    with ram_disk(8) as folder, Cluster("raftkv", folder, size=3, flags=[quota]) as cluster:
         leader = cluster.members[0]
         cluster.lead(leader)
         with Client([leader.client_url], timeout_s=300) as client:
@@ -66,7 +60,6 @@ def test_no_request_costs_the_leader_its_place(tmp_path: Path) -> None:
             with TimedWriter(leader.client_url) as writer, Standstill() as machine:
                 for name, work in works(client, leader.client_url).items():
                     began, first = time.monotonic(), len(writer.puts_s)
-                    faults = leader.count_major_faults()
                     work()
                     elapsed, lag_s = time.monotonic() - began, longest_lag_s(leader)
                     stood_s = machine.longest_s()
@@ -77,7 +70,7 @@ def test_no_request_costs_the_leader_its_place(tmp_path: Path) -> None:
                         f"the longest {max(puts_s, default=0) * 1000:.0f} ms"
                     )
                     assert client.status().raft_term == term, f"{name}: the leader changed"
-                    if lag_s - stood_s >= choose_lag_max_s(leader, faults):
+                    if lag_s - stood_s >= LAG_MAX_S:
                         too_slow.append(name)
             assert len(writer.puts_s) > 10
     assert too_slow == []
