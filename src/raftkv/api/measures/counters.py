@@ -16,6 +16,7 @@ from typing import Final
 
 from etcdwire.data_classes import changeable
 from etcdwire.errors import Code
+from raftkv.api.measures.processes import Processes
 from raftkv.api.pages.activity import Activity
 from raftkv.api.pages.traffic import Traffic
 from raftkv.values import Index, MemberId
@@ -300,6 +301,7 @@ class Metrics:
     worker_lag_s: float = 0.0
     """The same of worker processes, since the last sample."""
     workers_lost: int = 0
+    processes: Processes = field(default_factory=Processes)
 
     def note_turn(self, seconds: float) -> None:
         """The loop was busy with one turn for so long."""

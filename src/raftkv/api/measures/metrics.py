@@ -6,10 +6,7 @@ make one.
 
 from __future__ import annotations
 
-import os
-import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Final
 
 from etcdwire.data_classes import frozen
@@ -18,6 +15,7 @@ from etcdwire.messages import AlarmType
 from etcdwire.release import COMMIT, VERSION
 from raftkv.api.host import Host, list_reached
 from raftkv.api.measures.counters import Histogram
+from raftkv.api.measures.processes import Processes, Usage
 from raftkv.api.v3.watch import WatchStream
 from raftkv.api.versions import API_VERSION
 from raftkv.replica.state.standby import Phase
@@ -284,13 +282,13 @@ def render(host: Host) -> bytes:
     lines += _alarms(host)
     lines += _peers(host)
     lines += _methods(host)
-    lines += _process()
+    lines += _process(metrics.processes.measure())
     return ("\n".join(lines) + "\n").encode()
 
 
 def render_process() -> bytes:
     """The metrics of a process that is no member."""
-    return ("\n".join(_process()) + "\n").encode()
+    return ("\n".join(_process(Processes().measure())) + "\n").encode()
 
 
 def _text(value: float) -> str:
@@ -427,41 +425,36 @@ def _methods(host: Host) -> Iterator[str]:
 
 
 _FAILURES: Final = tuple((code, name) for code, name in CODE_NAMES.items() if code != Code.OK)
-_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
-_TICKS: Final = os.sysconf("SC_CLK_TCK")
 
 
-def _process() -> Iterator[str]:
-    """The process metrics of Prometheus' client libraries (Linux)."""
-    stat = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    boot_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-    limits = Path("/proc/self/limits").read_text().splitlines()
-    open_max = next(line.split()[3] for line in limits if line.startswith("Max open files"))
-    open_now = sum(1 for _ in Path("/proc/self/fd").iterdir())
+def _process(usage: Usage) -> Iterator[str]:
+    """The process metrics of Prometheus' client libraries."""
+    open_files = ("gauge", "Open file descriptors, including the workers'.", usage.open_files)
+    limit = ("gauge", "File descriptor limit, times the number of workers.", usage.open_files_max)
     for name, kind, text, value in (
         (
             "process_cpu_seconds_total",
             "counter",
-            "Processor time, user and system.",
-            (int(stat[11]) + int(stat[12])) / _TICKS,
+            "User and system CPU time, including the workers'.",
+            usage.cpu_s,
+        ),
+        ("process_start_time_seconds", "gauge", "Start time, as Unix time.", usage.started_s),
+        (
+            "process_virtual_memory_bytes",
+            "gauge",
+            "Virtual memory, including the workers'.",
+            usage.virtual_bytes,
         ),
         (
-            "process_start_time_seconds",
+            "process_resident_memory_bytes",
             "gauge",
-            "When this process started.",
-            round(boot_s + int(stat[19]) / _TICKS),
+            "Resident memory, including the workers'.",
+            usage.resident_bytes,
         ),
-        ("process_virtual_memory_bytes", "gauge", "Address space.", int(stat[20])),
-        ("process_resident_memory_bytes", "gauge", "Memory.", int(stat[21]) * _PAGE_BYTES),
-        ("process_open_fds", "gauge", "Open file descriptors.", open_now),
-        (
-            "process_max_fds",
-            "gauge",
-            "As many may be open.",
-            int(open_max) if open_max.isdigit() else -1,
-        ),
-        ("os_fd_used", "gauge", "Open file descriptors.", open_now),
-        ("os_fd_limit", "gauge", "As many may be open.", float(open_max)),
+        ("process_open_fds", *open_files),
+        ("process_max_fds", *limit),
+        ("os_fd_used", *open_files),
+        ("os_fd_limit", *limit),
     ):
         yield from _head(name, kind, text)
         yield f"{name} {_text(value)}"

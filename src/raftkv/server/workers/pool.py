@@ -193,6 +193,8 @@ class _Worker:
             self._process = await loop.run_in_executor(None, _start_process, its, self._its_door)
         except OSError as error:
             _LOG.warning("cannot start a worker process: %s", error)
+        else:
+            self._pool.host.metrics.processes.add_worker(self._process.pid)
 
     def welcome(self, listener: int, accepted: socket.socket) -> bool:
         """Hand a connection over; False when too many are on their way."""
@@ -280,6 +282,7 @@ class _Worker:
         reason = "it could not be started"
         if self._process is not None:
             code = await self._pool.loop.run_in_executor(None, self._process.wait)
+            self._pool.host.metrics.processes.remove_worker(self._process.pid)
             reason = f"signal {-code}" if code < 0 else f"exit code {code}"
         self._pool.note_lost(self, reason)
 
