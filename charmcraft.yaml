@@ -14,8 +14,9 @@ parts:
     build-packages:
       - python3-venv
     override-build: |
-      # Ubuntu's own setuptools is too old. The charm's lock pins a newer one, and PyYAML.
+      # Ubuntu's own setuptools is too old. The charm's lock pins a newer one, PyYAML, and pbr,
+      # which builds charmhelpers.
       python3 -m venv "$CRAFT_PART_BUILD/../venv"
       python="$CRAFT_PART_BUILD/../venv/bin/python"
-      grep -E '^(pyyaml|setuptools)==' requirements/charm.txt | cut -d' ' -f1 | xargs "$python" -m pip install
+      grep -E '^(pbr|pyyaml|setuptools)==' requirements/charm.txt | cut -d' ' -f1 | xargs "$python" -m pip install
       "$python" tools/pack.py --into "$CRAFT_PART_INSTALL" --arch "$CRAFT_ARCH_BUILD_FOR"

@@ -107,7 +107,12 @@ OTHER_CHARMS = (
 def main() -> None:
     """Pack what the command line asks for."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--arch", choices=sorted(MACHINES), default=find_arch())
+    parser.add_argument(
+        "--arch",
+        choices=sorted(MACHINES),
+        default=find_arch(),
+        help="the architecture of the units (default: this machine's)",
+    )
     parser.add_argument(
         "--only",
         choices=("offered", "test", "here"),
@@ -371,6 +376,7 @@ def write_manifest(target: Path, arch: str) -> None:
         "analysis": {"attributes": attributes},
     }
     (target / "manifest.yaml").write_text(json.dumps(manifest, indent=1) + "\n")
+    (target / "architecture").write_text(f"{arch}\n")  # for dispatch
 
 
 if __name__ == "__main__":

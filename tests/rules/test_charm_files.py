@@ -56,21 +56,6 @@ def test_only_the_peer_relation_is_required():
     assert [name for name, entry in endpoints.items() if not entry.get("optional")] == []
 
 
-def test_charmcraft_builds_with_the_pinned_tools():
-    """Ubuntu 24.04's setuptools 68 cannot build the wheels, and its Python may lack PyYAML."""
-    part = load(ROOT, "charmcraft.yaml")["parts"]["charm"]
-    script = part["override-build"]
-    assert "python3-venv" in part["build-packages"]
-    assert re.findall(r"^python3 .*", script, re.MULTILINE) == [
-        'python3 -m venv "$CRAFT_PART_BUILD/../venv"'
-    ]
-    pattern, lock = re.search(r"grep -E '(.+?)' (\S+)", script).groups()
-    lines = [line for line in (ROOT / lock).read_text().splitlines() if re.match(pattern, line)]
-    pins = dict(line.split()[0].split("==") for line in lines)
-    assert set(pins) == {"pyyaml", "setuptools"}
-    assert int(pins["setuptools"].partition(".")[0]) >= 77, "for the licence's SPDX expression"
-
-
 def test_the_entry_point_can_be_read_out_of_dispatch():
     """Linters `language`, `entrypoint` and `ops-main-call`."""
     dispatch = ROOT / "dispatch"

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -10,6 +11,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+import yaml
 
 ROOT = Path(__file__).resolve().parents[3]
 DISTRIBUTION = re.compile(r"/([^/-]+)-([^/-]+)(?:-[^/]*\.whl|\.dist-info/METADATA)$")
@@ -35,8 +37,8 @@ sys.exit(str(JsonStrictValidator(SchemaVersion.V1_6).validate_str(sys.stdin.read
 """
 
 
-def pack(folder: Path, commit: str) -> Path:
-    """Pack a copy of the sources, as git has them here, with what was fetched before."""
+def copy_sources(folder: Path, *rebuilt: str) -> None:
+    """Copy the sources and link the cached wheels, except those whose names start with ``rebuilt``."""
     listed = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.run(listed, cwd=ROOT, capture_output=True, check=True).stdout.decode()
     for name in filter(None, names.split("\0")):
@@ -45,8 +47,12 @@ def pack(folder: Path, commit: str) -> Path:
         shutil.copyfile(ROOT / name, place, follow_symlinks=False)
     (folder / ".cache/pack").mkdir(parents=True)
     for fetched in (ROOT / ".cache/pack").iterdir():
-        if not fetched.name.startswith("project-"):
+        if not fetched.name.startswith(rebuilt):
             (folder / ".cache/pack" / fetched.name).symlink_to(fetched)
+
+
+def pack(folder: Path, commit: str) -> Path:
+    copy_sources(folder, "project-")
     subprocess.run([sys.executable, "-c", PACK, commit], cwd=folder, umask=0o077, check=True)
     return folder / "etcd.charm"
 
@@ -68,6 +74,61 @@ def test_the_same_sources_give_the_same_bytes(charm: Path, tmp_path: Path) -> No
     assert len(hashes) == 1
     dispatch = other.parent / "unpacked/dispatch"
     assert dispatch.stat().st_mode & 0o111, "charmcraft packs this folder as it is"
+
+
+@pytest.mark.long
+def test_charmcrafts_recipe_builds_the_charm(charm: Path, tmp_path: Path) -> None:
+    """Run the recipe as charmcraft does: with Ubuntu 24.04's Python and no other package."""
+    find = ["python3.12", "-c", "import ensurepip, sys; print(sys.executable)"]
+    try:
+        python = subprocess.run(find, capture_output=True, text=True, check=True).stdout.strip()
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        pytest.skip("needs python3.12 with venv in PATH")
+    build, install, programs = (tmp_path / name for name in ("build", "install", "bin"))
+    copy_sources(build, "project-", "built-")
+    programs.mkdir()
+    (programs / "python3").symlink_to(python)
+    with zipfile.ZipFile(charm) as archive:
+        names = set(archive.namelist())
+        arch = archive.read("architecture").decode().strip()
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {
+        "PATH": f"{programs}:{os.defpath}",
+        "PIP_NO_CACHE_DIR": "1",
+        "CRAFT_PART_BUILD": str(build),
+        "CRAFT_PART_INSTALL": str(install),
+        "CRAFT_ARCH_BUILD_FOR": arch,
+    }
+    recipe = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())["parts"]["charm"]
+    assert "python3-venv" in recipe["build-packages"]
+    command = ["bash", "-euo", "pipefail", "-c", recipe["override-build"]]
+    subprocess.run(command, cwd=build, env=environment, check=True)
+    built = {str(path.relative_to(install)) for path in install.rglob("*") if path.is_file()}
+    assert built == {name for name in names if not name.endswith("/")}
+
+
+@pytest.mark.parametrize(
+    ("hook", "code"),
+    [("hooks/install", 0), ("hooks/data-storage-detaching", 1), ("actions/health", 1)],
+)
+def test_a_charm_for_another_architecture_names_the_remedy(
+    charm: Path, tmp_path: Path, hook: str, code: int
+) -> None:
+    with zipfile.ZipFile(charm) as archive:
+        here = archive.read("architecture").decode().strip()
+        dispatch = archive.extract("dispatch", tmp_path)
+    (other,) = {"amd64", "arm64"} - {here}
+    (tmp_path / "architecture").write_text(f"{other}\n")
+    (tmp_path / "status-set").symlink_to(shutil.which("echo"))
+    environment = {"PATH": f"{tmp_path}:{os.defpath}", "JUJU_DISPATCH_PATH": hook}
+    done = subprocess.run(
+        ["sh", dispatch], env=environment, capture_output=True, text=True, check=False
+    )
+    message = (
+        f"this charm is packed for {other}, and the machine is {here}: "
+        f"run ./run pack --arch {here}, then juju refresh\n"
+    )
+    assert (done.returncode, done.stderr) == (code, message)
+    assert done.stdout == ("" if code else f"blocked {message}")
 
 
 def test_the_charm_lists_what_it_carries(charm: Path) -> None:
