@@ -11,10 +11,9 @@ from typing import Any
 import griffe
 import pytest
 
-from tests.kit.releases import unpack_release
+from tests.kit.releases import RELEASES, unpack_release
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("2601019b", "c1ab5204", "47ef7f05", "a9408a65")
 PACKAGES = ("kvclient", "etcdwire")
 
 CHANGED = (

@@ -22,7 +22,7 @@ from etcdwire.release import VERSION
 from tests.integration.etcd.conftest import ETCD, open_model
 from tests.integration.etcd.programs import find_program
 from tests.integration.etcd.stories import WRITE_INTERVAL_S, Keys, list_endpoints
-from tests.kit.releases import LAST_RELEASE, pack_release
+from tests.kit.releases import LAST_RELEASE, LAST_VERSION, pack_release
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
@@ -165,7 +165,7 @@ def test_the_last_release_is_refreshed_and_comes_back(last_release, tmp_path):
         assert juju.run("etcd/0", "members").results["output"].count(sound) == 3
         assert sound in juju.run("etcd/leader", "pre-refresh-check").results["rollback"]
         juju.refresh("etcd", path=last_release)
-        story.wait_running("0.1.0")
+        story.wait_running(LAST_VERSION)
 
 
 def test_three_units_outlive_broken_engines_and_reboots(tmp_path):
