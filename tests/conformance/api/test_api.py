@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,9 +13,11 @@ from tests.conformance.api import runner
 from tests.kit.servers import Cluster, command_of
 from tests.kit.sweeps import IS_LONG
 
-V2_ENGINES = ["raftkv", "etcd"]
-V3_ENGINES = ["raftkv", "newest"]
-GRPC_ENGINES = V3_ENGINES if IS_LONG else ["raftkv"]
+OURS = ["workers", "raftkv"] if IS_LONG else ["workers"]
+"""A member with worker processes, as on more than two cores, and one without."""
+V2_ENGINES = [*OURS, "etcd"]
+V3_ENGINES = [*OURS, "newest"]
+GRPC_ENGINES = V3_ENGINES if IS_LONG else OURS
 """The record is etcd's own; that it says the same over gRPC is looked at in the long tests."""
 FLAGS = ("--bcrypt-cost", "4")
 RECORDED_FROM = {"etcd": "3.4.23", "newest": "3.7.4"}
@@ -36,10 +39,17 @@ def skip_if_other(engine: str) -> None:
         pytest.skip(f"{here} here: raftkv is compared with recorded answers of etcd {recorded}")
 
 
+def make_cluster(engine: str, directory: Path) -> Cluster:
+    if engine in OURS:
+        workers = 2 if engine == "workers" else 0
+        return Cluster("raftkv", directory, flags=(*FLAGS, f"--workers={workers}"))
+    skip_if_other(engine)
+    return Cluster(engine, directory, flags=FLAGS)
+
+
 @pytest.fixture(scope="module")
 def server(request: pytest.FixtureRequest, tmp_path_factory: Any) -> Iterator[runner.Server]:
-    skip_if_other(request.param)
-    with Cluster(request.param, tmp_path_factory.mktemp(request.param), flags=FLAGS) as cluster:
+    with make_cluster(request.param, tmp_path_factory.mktemp(request.param)) as cluster:
         cluster.settle_level()
         yield runner.Server(cluster.endpoints[0])
 
@@ -52,9 +62,8 @@ on_v3 = pytest.mark.parametrize("server", V3_ENGINES, indirect=True, scope="modu
 def grpc_server(
     request: pytest.FixtureRequest, tmp_path_factory: Any
 ) -> Iterator[runner.GrpcServer]:
-    skip_if_other(request.param)
     directory = tmp_path_factory.mktemp(f"{request.param}-grpc")
-    with Cluster(request.param, directory, flags=FLAGS) as cluster:
+    with make_cluster(request.param, directory) as cluster:
         cluster.settle_level()
         made = runner.GrpcServer(cluster.endpoints[0])
         yield made

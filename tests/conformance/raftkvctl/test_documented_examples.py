@@ -72,7 +72,10 @@ def test_raftkvctl_prints_what_was_recorded(tmp_path: Path) -> None:
     assert not differences(found)
 
 
-@pytest.mark.skipif(not (NEWEST / "etcdctl").exists(), reason="no Go here to build etcdctl")
+@pytest.mark.skipif(
+    not (NEWEST / "etcdctl").exists(),
+    reason="the newest etcd is not built: ./run test-long builds it with Go",
+)
 def test_the_newest_etcdctl_prints_what_was_recorded(tmp_path: Path) -> None:
     found = run_examples(str(NEWEST / "etcdctl"), tmp_path / "theirs")
     if os.environ.get("RECORD"):

@@ -37,7 +37,8 @@ from tests.kit.servers import (
 from tests.kit.waiting import wait_for
 
 needs_newest = pytest.mark.skipif(
-    command_of("newest") is None, reason="no Go here to build the newest etcd"
+    command_of("newest") is None,
+    reason="the newest etcd is not built: ./run test-long builds it with Go",
 )
 needs_debian = pytest.mark.skipif(
     shutil.which("etcdctl") is None or shutil.which("etcd") is None,

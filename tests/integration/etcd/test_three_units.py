@@ -1,6 +1,7 @@
 """The life of one cluster: refreshed from the last release, related, rebooted, restored and rebuilt.
 
 The tests are one story on one model. A client writes throughout, and no acknowledged write may be lost.
+From the refresh on, members have a worker process, as they do on more than two cores.
 """
 
 import json
@@ -29,6 +30,10 @@ pytestmark = [pytest.mark.integration, pytest.mark.story]
 
 NEIGHBOURS = {"easyrsa": EASYRSA, "app": CONSUMER, "tenant": TENANT, "s3-integrator": BUCKET}
 """The applications to relate to. They share one machine."""
+THREE_CORES = (
+    "mkdir -p /etc/systemd/system/raftkvd.service.d && cd /etc/systemd/system/raftkvd.service.d && "
+    "printf '[Service]\\nEnvironment=PYTHON_CPU_COUNT=3\\n' >cores.conf && systemctl daemon-reload"
+)
 
 
 def wait_settled(juju, members, error=jubilant.any_error):
@@ -47,7 +52,8 @@ def release():
 def keys(juju, release, tmp_path_factory):
     juju.model_config({"localjuju-lease-seconds": 5})
     juju.deploy(release or ETCD, "etcd", num_units=3, storage={"data": "loop,1G"})
-    wait_settled(juju, 3)
+    for unit in wait_settled(juju, 3).apps["etcd"].units:
+        juju.exec(THREE_CORES, unit=unit)
     return Keys(juju, tmp_path_factory.mktemp("credentials"))
 
 
@@ -91,6 +97,10 @@ def test_the_last_release_is_refreshed(juju, release, writer):
 
     juju.wait(is_refreshed, error=jubilant.any_error, successes=1)
     assert juju.run("etcd/0", "health").results["output"].count("is healthy: https://") == 3
+    for unit in before:
+        assert (
+            "raftkv.server.workers" in juju.exec("systemctl status -l raftkvd", unit=unit).stdout
+        )
 
 
 def test_the_data_is_on_the_attached_storage_and_keys_are_private(juju, keys):

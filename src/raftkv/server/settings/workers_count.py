@@ -31,7 +31,13 @@ def read_workers_count(text: str, cores: int) -> int:
 
 
 def count_cores(quota: Path = _QUOTA) -> int:
-    """Cores that this process may use: what is pinned, and what a container is allowed."""
+    """Cores that this process may use: what is pinned, and what a container is allowed.
+
+    ``PYTHON_CPU_COUNT`` overrides both, as it does for ``os.process_cpu_count`` of Python 3.13.
+    """
+    given = os.environ.get("PYTHON_CPU_COUNT", "")
+    if given.isdecimal() and int(given):
+        return int(given)
     cores = len(os.sched_getaffinity(0))
     try:
         allowed, period = quota.read_text().split()

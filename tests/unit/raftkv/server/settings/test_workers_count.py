@@ -30,3 +30,10 @@ def test_a_container_has_the_cores_that_it_is_allowed(tmp_path: Path) -> None:
     assert count_cores(quota) == 1
     quota.write_text("max 100000\n")
     assert count_cores(quota) == count_cores(tmp_path / "none")
+
+
+def test_python_cpu_count_overrides_the_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHON_CPU_COUNT", "default")
+    detected = count_cores()
+    monkeypatch.setenv("PYTHON_CPU_COUNT", str(detected + 5))
+    assert count_cores() == detected + 5
