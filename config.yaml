@@ -99,8 +99,9 @@ options:
     type: string
     default: ""
     description: |
-      When the leader's unit takes snapshots by itself, as a calendar event of systemd, such as
-      `daily` or `*-*-* 03:00`; empty for never. Each one is started once as a throw-away member.
+      When the Juju leader takes and verifies a snapshot: a systemd calendar event, such as `hourly` or
+      `*-*-* 03:00`, or `never`. Empty means `daily` while a bucket is related, and `never` otherwise.
+      Whatever the schedule, the charm takes a snapshot when the archived changes need a new base.
   snapshot-retention:
     type: int
     default: 7

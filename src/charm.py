@@ -14,6 +14,7 @@ if __name__ == "__main__":
 
 import ops
 
+from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.conditions import Level
 from etcd_charm.reconcile.actions.dispatch import Actions
 from etcd_charm.reconcile.goal_state import GoalState, JujuGoalState
@@ -48,15 +49,16 @@ class ClusterWakeEvent(ops.EventBase):
     """A timer of this unit has run out. See `workload.engines.service.schedule_wake`."""
 
 
-class ScheduledSnapshotEvent(ops.EventBase):
-    """It is time for a snapshot. See `workload.backups.schedule`."""
+class BackupJobEvent(ops.EventBase):
+    """A backup job is due. See `workload.backups.schedule`."""
 
 
 class EtcdCharmEvents(ops.CharmEvents):
     """Juju's events and our own."""
 
     cluster_wake = ops.EventSource(ClusterWakeEvent)
-    scheduled_snapshot = ops.EventSource(ScheduledSnapshotEvent)
+    scheduled_snapshot = ops.EventSource(BackupJobEvent)
+    triggered_snapshot = ops.EventSource(BackupJobEvent)
 
 
 class EtcdCharm(ops.CharmBase):
@@ -76,7 +78,8 @@ class EtcdCharm(ops.CharmBase):
         for action in self.meta.actions:
             name = action.replace("-", "_")
             framework.observe(self.on[name].action, self._on_action)
-        framework.observe(self.on.scheduled_snapshot, self._on_scheduled_snapshot)
+        for job in Job:
+            framework.observe(getattr(self.on, job.value), self._on_backup_job)
         framework.observe(self.on.collect_unit_status, self._on_collect_status)
         framework.observe(self.on.collect_app_status, self._on_collect_app_status)
 
@@ -129,8 +132,8 @@ class EtcdCharm(ops.CharmBase):
         if self.unit.is_leader():
             remove_revision(event.secret, event.revision)
 
-    def _on_scheduled_snapshot(self, _event: ops.EventBase) -> None:
-        self._actions.take_scheduled_snapshot()
+    def _on_backup_job(self, event: ops.EventBase) -> None:
+        self._actions.run_job(Job(event.handle.kind))
 
     def _on_leaving(self, _event: ops.EventBase) -> None:
         self._teardown.leave()

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from typing import NewType
 
+from etcd_charm.cluster.backups.records import ArchiveReport, SnapshotRecord
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcd_charm.cluster.settings import Problem, Settings
 from etcdwire.data_classes import frozen
@@ -95,18 +96,6 @@ class RebuildState(enum.Enum):
     STOPPED = "stopped"
     REBUILT = "rebuilt"
     FAILED = "failed"
-
-
-@frozen
-class SnapshotRecord:
-    """How the last scheduled snapshot went."""
-
-    unit: UnitName
-    taken_s: int
-    problem: str = ""
-    """Empty if a member served from it with the right data."""
-    verified_s: int = 0
-    """When the last one was taken that was good; 0 for none."""
 
 
 @frozen
@@ -588,10 +577,7 @@ class Facts(ModelFacts):
     """Which clock keeps members from trusting each other."""
     bucket_problem: str = ""
     """Why the bucket takes no snapshots. Empty but for the leader."""
-    archive_problem: str = ""
-    """What keeps changes from the bucket."""
-    archive_note: str = ""
-    """What the operator is to do, so that they can be restored."""
+    archive: ArchiveReport = field(default_factory=ArchiveReport)
     bucket_awaited: str = ""
     """Who has not said yet which bucket it is."""
     engine: EngineFacts = field(default_factory=EngineFacts)

@@ -88,6 +88,8 @@ class Settings:
     warning_days: int = 21
     snapshot_schedule: str = ""
     """A calendar event of systemd; empty for none."""
+    has_default_schedule: bool = True
+    """Whether the option is empty: a related bucket then brings a schedule."""
     snapshot_retention: int = 7
     archive_age_s: int = 10
     """How old a change may be before it is in the related bucket; 0 archives none."""
@@ -203,6 +205,11 @@ def _text(pattern: re.Pattern[str], hint: str, none: str = "") -> "Reader":
     return read
 
 
+def _calendar(value: Option) -> object:
+    text = _text(_CALENDAR, "'never' or a calendar event of systemd, such as daily")(value)
+    return "" if text == "never" else text
+
+
 def _names(value: Option) -> tuple[str, ...]:
     names = [name for name in re.split(r"[\s,]+", str(value)) if name]
     wrong = [name for name in names if not is_host(name.replace("{unit}", "unit-0"))]
@@ -269,11 +276,8 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("network_profile", "network-profile", _one_of(*PROFILES, MEASURED)),
     ("leader_zone", "leader-zone", _text(_ZONE, "the name of an availability zone")),
     ("warning_days", "certificate-expiry-warning-days", _whole(0, 365)),
-    (
-        "snapshot_schedule",
-        "snapshot-schedule",
-        _text(_CALENDAR, "a calendar event of systemd, such as daily"),
-    ),
+    ("snapshot_schedule", "snapshot-schedule", _calendar),
+    ("has_default_schedule", "snapshot-schedule", lambda value: not str(value).strip()),
     ("snapshot_retention", "snapshot-retention", _whole(1, 1000)),
     ("archive_age_s", "archive-age", _whole(0, 3600)),
     ("memory_limit_bytes", "memory-limit", _size_or_none(MEMORY_LIMIT_MIN)),

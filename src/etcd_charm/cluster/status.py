@@ -8,7 +8,7 @@ the list to take part: a cluster that lives on its reserve is not healthy.
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from etcd_charm.cluster.ages import format_age
+from etcd_charm.cluster.backups.status import list_backup_conditions
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition, Level, Report, render
 from etcd_charm.cluster.facts import (
     ClusterView,
@@ -359,7 +359,7 @@ def describe_app(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> R
         found += [
             *refresh.list_app_conditions(facts),
             *_list_clients(facts),
-            *_list_backups(facts),
+            *list_backup_conditions(facts),
         ]
         found += [one for one in flaws if one.code is Code.ENGINE_UNUSABLE]  # all units have it
         if facts.restore_failure:  # said at any level: it may be why the cluster is unwell
@@ -413,23 +413,3 @@ def _list_clients(facts: Facts) -> Iterator[Condition]:
         if entry not in refused:
             text = f"{entry.application} (relation {entry.relation_id}) is not let in yet"
             yield Code.CLIENT_PENDING.report(f"{text}: {entry.refusal.problem}")
-
-
-def _list_backups(facts: Facts) -> Iterator[Condition]:
-    if facts.snapshot_key_problem:
-        yield Code.BACKUP_FAILING.report(facts.snapshot_key_problem)
-    if facts.bucket_problem:
-        yield Code.BACKUP_FAILING.report(f"snapshots stay on the units: {facts.bucket_problem}")
-    if facts.archive_problem:
-        yield Code.ARCHIVE_BEHIND.report(facts.archive_problem, retry_after_s=RECHECK_S)
-    yield from map(Code.BACKUP.report, filter(None, (facts.bucket_awaited, facts.archive_note)))
-    record = facts.snapshot
-    if record is None or not facts.settings.snapshot_schedule:
-        return
-    if record.problem:
-        yield Code.BACKUP_FAILING.report(f"scheduled snapshot failed: {record.problem}")
-        return
-    text = f"verified snapshot {format_age(facts.now_s - record.taken_s)} ago"
-    if record.unit not in facts.units_alive:
-        text += f" on {record.unit}, which was removed: another one follows"
-    yield Code.BACKUP.report(text)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import ops
 
+from etcd_charm.cluster.backups.jobs import choose_schedule
 from etcd_charm.cluster.facts import (
     ClientGrant,
     ModelFacts,
@@ -38,7 +39,7 @@ from etcd_charm.cluster.settings import (
 from etcd_charm.reconcile.addresses import read_addresses
 from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations import bags, credentials
-from etcd_charm.reconcile.relations.backups import find_key_problem
+from etcd_charm.reconcile.relations.backups import find_key_problem, find_relation
 from etcd_charm.reconcile.relations.client_requests import read_requests
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.reconcile.relations.following import read_followed
@@ -380,6 +381,7 @@ def _read_options(
         problems = machine.find_flaws(charm.unit.name, settings, addresses)
     grants = bags.decode_grants(bag.get(bags.CLIENTS, ""))
     granted = "".join(one.certificate for one in grants)
+    settings = choose_schedule(settings, has_bucket=find_relation(charm.model) is not None)
     reader = Reader(settings.engine, machine.etcd_program, granted)
     return _Options(
         dict(options), settings, reader, followed, problems, is_usable=not problems, grants=grants

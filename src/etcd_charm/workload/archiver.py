@@ -21,12 +21,12 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, replace
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.interfaces.buckets import is_encrypted
 from etcd_charm.cluster.interfaces.histories import name_history
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.archives.choice import Present, Restorable
@@ -266,16 +266,31 @@ class Archiver:
             if folder.name != history and not _list_waiting(folder):
                 shutil.rmtree(folder)
         self._store.drop_outdated(history, self._order.kept)
+        is_served = self._check_base(history, first)
+        self._cared_for, self._care_s = begin_at, now_s + (CARE_S if is_served else LACKING_S)
+
+    def _check_base(self, history: str, first: int) -> bool:
+        """Request a snapshot unless the history has one of its own, with the key, and without a gap.
+
+        ``first``: the archiver has taken every change from this revision on. Returns whether it has one.
+        """
+        checked_s, former = int(time.time()), self._report
+        found = self._list_continued(history)
         continued = [
-            one
-            for one in self._list_continued(history)
-            if one.last_revision >= max(first - 1, find_end(one.segments))
+            one for one in found if one.last_revision >= max(first - 1, find_end(one.segments))
         ]
-        has_one = bool(continued) and self._store.has_key(continued[0])
-        if self._report.lacks_snapshot == has_one:
-            self._change_report(lacks_snapshot=not has_one)
+        base = continued[0].base if continued and self._store.has_key(continued[0]) else None
+        is_served = (
+            base is not None
+            and base.history == history
+            and (is_encrypted(base.snapshot_id) or not self._order.key)
+        )
+        if found and not continued and not former.lacks_snapshot:
+            self._change_report(gap_s=checked_s)
+        self._change_report(lacks_snapshot=base is None, requested_s=0 if is_served else checked_s)
+        if not is_served or former.requested_s:
             self._wake()
-        self._cared_for, self._care_s = begin_at, now_s + (CARE_S if has_one else LACKING_S)
+        return is_served
 
     def _list_continued(self, history: str) -> list[Restorable]:
         """The snapshots in the bucket that a history's changes may continue, the newest first."""
@@ -371,6 +386,7 @@ class Archiver:
 
         def report(text: str) -> None:
             print(text, file=sys.stderr, flush=True)
+            self._change_report(gap_s=int(time.time()))
             self._begin_at = (history, collector.next_revision)
             self._has_news.set()
 
@@ -473,7 +489,9 @@ def main() -> None:
     order = read_order(paths.archive / ORDER)
     use_proxy(read_proxy(paths.archive / ORDER))
     store = ArchiveStore(ObjectStore(order.bucket), order.folder, order.key)
-    show = partial(charm_metrics.show_archive, paths)
+
+    def show(until_s: int) -> None:
+        charm_metrics.show_archive(paths, until_s, read_report(paths.archive))
 
     def wake() -> None:
         for unit in sys.argv[2:]:  # an earlier charm's service has none, until the next hook

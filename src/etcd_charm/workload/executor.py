@@ -17,6 +17,8 @@ from dataclasses import asdict, astuple, replace
 from functools import partial
 from pathlib import Path
 
+from etcd_charm.cluster.backups.jobs import Job
+from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
@@ -25,7 +27,6 @@ from etcd_charm.cluster.facts import (
     LogPosition,
     MemberId,
     RebuildState,
-    SnapshotRecord,
 )
 from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.cluster.settings import Problem, Settings
@@ -59,7 +60,6 @@ from etcd_charm.workload.engines import builds, config_files, service, sync_time
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import (
     Addresses,
-    ArchiveReport,
     Archiving,
     Engine,
     Followed,
@@ -659,8 +659,8 @@ class LocalWorkload(Notes):
         since_s = schedule.read_since(self._paths, unit)
         return charm_metrics.find_next(calendar, max(after_s, since_s)) if since_s else None
 
-    def start_scheduled(self, unit: str) -> None:
-        schedule.start_now(self._paths, unit)
+    def start_job(self, unit: str, job: Job) -> None:
+        schedule.start_job(self._paths, unit, job)
 
     def _swap_restored(self, restore_id: str) -> None:
         if self._memory.load().force_alone:  # that was for adopted data which does not start
@@ -676,14 +676,12 @@ class LocalWorkload(Notes):
     def read_revision(self, urls: Sequence[str]) -> int:
         return self._admin.read_revision(urls)
 
-    def show_metrics(
-        self, unit: str, port: int, snapshot: SnapshotRecord | None, calendar: str
-    ) -> None:
+    def show_metrics(self, unit: str, port: int, backups: BackupSummary) -> None:
         figures: dict[str, int] = {}
         if port:
             end = self._keys.read_first_end(dt.datetime.now(dt.timezone.utc))
             since_s = schedule.read_since(self._paths, unit)
-            figures = charm_metrics.list_figures(end, snapshot, calendar, since_s)
+            figures = charm_metrics.list_figures(end, backups, since_s)
         charm_metrics.keep_page(self._paths, unit, port, figures)
 
     def write_private(self, path: Path, write: Callable[[Path], None]) -> None:

@@ -163,6 +163,7 @@ def test_a_hook_learns_when_a_snapshot_is_needed_and_when_there_is_one(
         note_snapshot(store, read_cluster_id(client), client.put("k", "1"))
         client.put("k", "2")
         wait_for(lambda: not unit.lacks_snapshot, 20, "a hook reads that there is one")
+    assert (read_report(tmp_path).requested_s, read_report(tmp_path).gap_s) == (0, 0)
 
 
 def test_one_that_has_caught_up_shows_that_at_once(
@@ -233,6 +234,7 @@ def test_a_compaction_that_was_faster_asks_for_a_snapshot(
             last = client.put("k", "3")
             wait_for(has_revision(unit.archive, cluster_id, last), 10, "it goes on")
             wait_for(lambda: 'lacks_snapshot": true' in unit.report(), 10, "a gap is reported")
+    assert read_report(tmp_path).gap_s
     assert unit.archive.list_restorable()[0].last_revision == kept
 
 
@@ -254,6 +256,7 @@ def test_a_segment_that_went_from_the_bucket_asks_for_a_snapshot(
             store.remove(name for span, name in segments.items() if span.last == last - 1)
             client.put("k", "2")
             wait_for(lambda: read_report(tmp_path).lacks_snapshot, 10, "the gap is reported")
+    assert read_report(tmp_path).gap_s
 
 
 def test_a_problem_with_outdated_changes_stays_reported(cluster: Cluster, tmp_path: Path) -> None:
@@ -547,7 +550,9 @@ def test_a_snapshot_from_before_a_rebuild_is_continued(rebuilt: Rebuilt) -> None
     with rebuilt.next.run():
         rebuilt.archive("2")
     assert rebuilt.restore() == [[b"lost"], [b"1", b"2"]]
-    assert not read_report(rebuilt.next.home).lacks_snapshot
+    report = read_report(rebuilt.next.home)
+    assert not report.lacks_snapshot
+    assert report.requested_s, "the new history gets a base of its own"
 
 
 @pytest.mark.parametrize("has_lost", [True, False])

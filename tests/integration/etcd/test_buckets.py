@@ -73,7 +73,10 @@ def test_a_snapshot_is_in_both_places_and_encrypted_in_the_bucket(juju, snapshot
     snapshot_id, _ = snapshot
     assert snapshot_id.endswith(".tar.gz.enc")
     listed = juju.run("etcd/0", "list-snapshots").results
-    assert listed["count"] == "2"
+    assert (
+        f"/etcd-snapshots/{snapshot_id.rpartition('/')[2].removesuffix('.enc')} "
+        in listed["output"]
+    )
     assert f"id={snapshot_id} " in listed["output"]
 
 
@@ -120,9 +123,8 @@ def test_the_engine_etcd_goes_back_to_a_revision_too(juju, store, tmp_path):
     programs = {name: str(find_program(name)) for name in ("etcd", "etcdctl")}
     juju.deploy(ETCD, "real-etcd", config={"engine": "etcd"}, resources=programs)
     juju.integrate("real-etcd:s3-parameters", PROVIDER)
-    wait_for_app(juju, "real-etcd", "active", "recovery needs a snapshot")
+    wait_for_app(juju, "real-etcd", "active", "verified snapshot")
     keys = Keys(juju, tmp_path, "real-etcd")
-    assert "id" in juju.run("real-etcd/0", "snapshot").results["snapshot"]
     good = keys.put("kept", "for ever")
     mistake = keys.put("kept", "by mistake")
     wait_for(lambda: reaches(juju, "real-etcd/0", mistake), 30, "the mistake is in the bucket")
@@ -138,8 +140,7 @@ def test_no_change_is_missing_after_the_machine_of_the_leader_is_lost(juju, stor
     wait_healthy(juju, 3, "trio")
     keys = Keys(juju, tmp_path, "trio")
     leader = leader_of(juju.status(), "trio")
-    wait_for_app(juju, "trio", "active", "recovery needs a snapshot")
-    assert "id" in juju.run(leader, "snapshot").results["snapshot"]
+    wait_for_app(juju, "trio", "active", "verified snapshot")
     for number in range(50):
         keys.put("counted", str(number))
     juju.cli("fault", "crash", leader)

@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
@@ -52,7 +53,8 @@ if TYPE_CHECKING:
 DAY_S = 86_400
 FATAL_LIMIT = 129 << 20
 """No member starts with so little memory."""
-SCHEDULED = "scheduled_snapshot"
+SCHEDULED = Job.SCHEDULED_SNAPSHOT.value
+JOBS = tuple(job.value for job in Job)
 
 
 class WholeMachine(FakeEngine):
@@ -287,10 +289,10 @@ class WholeMachine(FakeEngine):
         """Every calendar is `daily` here, and was made when the story began."""
         return (after_s // DAY_S + 1) * DAY_S
 
-    def start_scheduled(self, unit: str) -> None:
+    def start_job(self, unit: str, job: Job) -> None:
         due = self.model.agents[self.actor.name].due
-        if SCHEDULED not in due:
-            due.append(SCHEDULED)
+        if job.value not in due:
+            due.append(job.value)
 
     def verify_snapshot(self, wanted: Wanted, storage: Path | None, source: Path) -> Proof:
         read_writes(source)

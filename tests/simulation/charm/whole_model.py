@@ -32,7 +32,7 @@ from tests.kit.charm_facts import make_facts
 from tests.simulation.charm.actors import BROKEN, AppBag, Unit
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.machines import PLAIN, Machines, Rules
-from tests.simulation.charm.whole_machine import SCHEDULED, WholeMachine
+from tests.simulation.charm.whole_machine import JOBS, WholeMachine
 from tests.unit.etcd_charm.conftest import DECLARED, FakeGoalState
 
 REPEAT_S = 10
@@ -385,7 +385,7 @@ class WholeModel(Machines):
                 return on.relation_broken(relation)
             if name == "relation_changed" and relation.peers_data:
                 return on.relation_changed(relation, remote_unit=min(relation.peers_data))
-        is_plain = name in ("relation_changed", SCHEDULED)
+        is_plain = name in ("relation_changed", *JOBS)
         return on.update_status() if is_plain else getattr(on, name)()
 
     def run_hook(self, agent: Agent, name: str) -> None:
@@ -399,8 +399,8 @@ class WholeModel(Machines):
         state = self.build_state(agent)
         try:
             with agent.context(self.make_event(agent, name, state), state) as manager:
-                if name == SCHEDULED:
-                    manager.charm.on.scheduled_snapshot.emit()
+                if name in JOBS:
+                    getattr(manager.charm.on, name).emit()
                 after = manager.run()
         except testing.errors.UncaughtCharmError as error:
             if name not in (BROKEN, "stop") or "CannotLeave" not in str(error):

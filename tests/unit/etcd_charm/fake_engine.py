@@ -11,6 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
+from etcd_charm.cluster.backups.jobs import Job
+from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
@@ -23,7 +25,6 @@ from etcd_charm.cluster.facts import (
     MemberId,
     RebuildState,
     RestoreState,
-    SnapshotRecord,
     UnitName,
     name_member,
 )
@@ -51,7 +52,6 @@ from etcd_charm.cluster.steps import (
 )
 from etcd_charm.workload.engines.interface import (
     Addresses,
-    ArchiveReport,
     Archiving,
     Fingerprint,
     Followed,
@@ -235,7 +235,9 @@ class FakeEngine:
 
     @property
     def fingerprint(self) -> str:
-        return hashlib.sha256(repr(self.prepared[-1]).encode()).hexdigest()[:16]
+        wanted = self.prepared[-1]
+        settings = replace(wanted.settings, snapshot_schedule="")  # the engine does not read it
+        return hashlib.sha256(repr(replace(wanted, settings=settings)).encode()).hexdigest()[:16]
 
     def find_neighbour(self, unit: str) -> str:
         return self.neighbour
@@ -574,16 +576,14 @@ class FakeEngine:
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         return after_s + 86_400 if after_s else None
 
-    def start_scheduled(self, unit: str) -> None:
-        self.cared.append(("snapshot", unit, True))
+    def start_job(self, unit: str, job: Job) -> None:
+        self.cared.append((job.value, unit, True))
 
     def check_bucket(self, bucket: Bucket) -> str:
         return self.store.problem
 
-    def show_metrics(
-        self, unit: str, port: int, snapshot: SnapshotRecord | None, calendar: str
-    ) -> None:
-        self.metrics_port = port
+    def show_metrics(self, unit: str, port: int, backups: BackupSummary) -> None:
+        self.metrics_port, self.backup_summary = port, backups
 
     def write_private(self, path: Path, write: Callable[[Path], None]) -> None:
         temporary = self.scratch / path.name

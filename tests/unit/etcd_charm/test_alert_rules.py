@@ -68,6 +68,12 @@ CHANGES = "etcd_server_leader_changes_seen_total"
 ENDS = "etcd_charm_certificate_expiry_timestamp_seconds"
 DUE = "etcd_charm_snapshot_due_timestamp_seconds"
 ARCHIVED = "etcd_charm_archive_timestamp_seconds"
+GAP = "etcd_charm_archive_gap_timestamp_seconds"
+RESTORABLE = "etcd_charm_archive_restorable"
+ARCHIVING = of_units("etcd_charm_archive_enabled", "1+0x40", "1+0x40")
+NOT_ARCHIVING = of_units("etcd_charm_archive_enabled", "0+0x40")
+SCHEDULED = of_units("etcd_charm_snapshot_schedule_enabled", "1+0x40")
+SERVING = of_units(LEADER, "1+0x40")
 HOURS_2 = "+0x130"
 
 CASES = [
@@ -103,6 +109,16 @@ CASES = [
     ("EtcdBackupTooOld", 0, 120, of_units(DUE, f"60{HOURS_2}", f"{DAY_S}{HOURS_2}")),
     ("EtcdArchiveLate", 1, 30, of_units(ARCHIVED, "60+0x40", "0+60x5 300+0x35")),
     ("EtcdArchiveLate", 0, 30, of_units(ARCHIVED, "60+0x40", "0+60x40")),  # another unit leads now
+    ("EtcdArchiveGap", 1, 30, of_units(GAP, "60+0x5 stale")),  # the leader has changed since
+    ("EtcdArchiveGap", 0, 400, of_units(GAP, "60+0x400")),
+    ("EtcdBackupMissing", 1, 40, of_units(RESTORABLE, "0+0x40")),
+    ("EtcdBackupMissing", 0, 40, of_units(RESTORABLE, "0+0x5 1+0x35")),
+    ("EtcdBackupMetricsMissing", 1, 30, [*SERVING, *ARCHIVING]),
+    ("EtcdBackupMetricsMissing", 1, 30, [*SERVING, *NOT_ARCHIVING, *SCHEDULED]),
+    ("EtcdBackupMetricsMissing", 1, 30, SERVING),
+    ("EtcdBackupMetricsMissing", 0, 30, [*SERVING, *NOT_ARCHIVING]),
+    ("EtcdBackupMetricsMissing", 0, 30, [*SERVING, *ARCHIVING, *of_units(ARCHIVED, "0+60x40")]),
+    ("EtcdBackupMetricsMissing", 0, 30, [*SCHEDULED, *of_units(DUE, f"{DAY_S}+0x40")]),
     ("EtcdCertificateEnds", 1, 120, of_units(ENDS, f"{10 * DAY_S}{HOURS_2}")),
     ("EtcdCertificateEnds", 2, 120, of_units(ENDS, f"{2 * DAY_S}{HOURS_2}")),  # critical as well
     ("EtcdCertificateEnds", 0, 120, of_units(ENDS, f"{30 * DAY_S}{HOURS_2}")),

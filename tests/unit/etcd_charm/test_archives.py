@@ -12,6 +12,7 @@ import ops
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.backups.records import ArchiveReport
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.interfaces.buckets import (
@@ -29,7 +30,7 @@ from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, UPLOAD_S, Archi
 from etcd_charm.workload.backups import encryption
 from etcd_charm.workload.backups.room import MEMBER_BYTES
 from etcd_charm.workload.backups.snapshots import pack_snapshot
-from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
+from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine import charm_metrics, host, http_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
@@ -185,7 +186,7 @@ def test_an_archiver_that_says_nothing_is_reported(tmp_path, monkeypatch):
         assert service.judge_report(paths, since_s + late_s - 1) == ArchiveReport()
         report = service.judge_report(paths, since_s + late_s)
         assert (report.since_s, "journalctl -u etcd-archive" in report.problem) == (since_s, True)
-        charm_metrics.show_archive(paths, NOON + 500)
+        charm_metrics.show_archive(paths, NOON + 500, ArchiveReport())
     service.keep(paths, "etcd/0", replace(ORDER, collects=False))
     assert service.judge_report(paths, 1 << 40) == ArchiveReport()
 
@@ -207,20 +208,20 @@ def test_a_unit_that_is_blocked_archives_while_it_leads(bench, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("report", "text", "is_watched"),
+    ("report", "text"),
     [
-        (ArchiveReport(5, "it is full"), "no changes archived for", True),
-        (ArchiveReport(lacks_snapshot=True), "recovery needs a snapshot", False),
+        (ArchiveReport(5, "it is full"), "no changes archived for"),
+        (ArchiveReport(lacks_snapshot=True, requested_s=5), "recovery needs a snapshot"),
     ],
 )
-def test_the_application_says_what_archiving_lacks(bench, report, text, is_watched):
+def test_the_application_says_what_archiving_lacks(bench, report, text):
     b, state = related(bench)
     b.engine.archive_report = report
     b.engine.wakes.clear()
     state = b.run(b.context.on.update_status(), state)
     assert isinstance(state.app_status, testing.ActiveStatus)
     assert text in state.app_status.message
-    assert [after_s for after_s, _ in b.engine.wakes] == [60] * is_watched, "nobody tells its end"
+    assert [after_s for after_s, _ in b.engine.wakes] == [60], "nobody tells its end"
     state = b.run(b.context.on.action("health"), state)
     assert text in state.app_status.message, "an action hides neither"
 

@@ -401,7 +401,7 @@ def test_a_key_that_cannot_be_used_blocks_the_application_alone(
     assert b.engine.store.objects == {}, "nothing goes there as it is"
     state = fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
     assert b.engine.store.objects == {}
-    state = b.run(b.context.on.update_status(), with_key(state, {"key": PHRASE}))
+    state = b.run(b.context.on.update_status(), fire(b, with_key(state, {"key": PHRASE})))
     assert isinstance(state.app_status, testing.ActiveStatus)
 
 

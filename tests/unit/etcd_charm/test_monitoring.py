@@ -12,8 +12,9 @@ import pytest
 import yaml
 from ops import testing
 
+from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary, SnapshotRecord
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import SnapshotRecord, UnitName
+from etcd_charm.cluster.facts import UnitName
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.workload.backups import schedule
@@ -146,11 +147,18 @@ def test_figures_are_left_out_until_they_are_known(monkeypatch):
     monkeypatch.setattr(charm_metrics, "find_next", lambda _, after_s: after_s + 100)
     end = dt.datetime.fromtimestamp(900, dt.timezone.utc)
     good = SnapshotRecord(UnitName("etcd/0"), 70, "torn", 50)
-    certificate, taken, due, _ = charm_metrics.TEXTS
-    assert charm_metrics.list_figures(end, None, "", 0) == {certificate: 900}
-    assert charm_metrics.list_figures(None, None, "daily", 40) == {due: 140}, "since it is wanted"
-    assert charm_metrics.list_figures(None, good, "daily", 40) == {taken: 50, due: 150}
-    assert charm_metrics.list_figures(None, good, "daily", 60) == {taken: 50, due: 160}
+    taken, due = charm_metrics.SNAPSHOT, charm_metrics.SNAPSHOT_DUE
+    off = {charm_metrics.SCHEDULE_ENABLED: 0, charm_metrics.ARCHIVE_ENABLED: 0}
+    on = dict.fromkeys(off, 1)
+
+    def list_figures(record, since_s):
+        return charm_metrics.list_figures(None, BackupSummary(record, "daily", True), since_s)
+
+    figures = charm_metrics.list_figures(end, BackupSummary(), 0)
+    assert figures == {**off, charm_metrics.CERTIFICATE: 900}
+    assert list_figures(None, 40) == {**on, due: 140}, "since it is wanted"
+    assert list_figures(good, 40) == {**on, taken: 50, due: 150}
+    assert list_figures(good, 60) == {**on, taken: 50, due: 160}
 
 
 def test_the_page_is_made_once_and_taken_away(paths, monkeypatch):
@@ -182,7 +190,7 @@ def test_a_port_that_another_program_has_is_said_in_each_hook(paths, monkeypatch
 def test_the_script_answers_whoever_has_asked(paths, archives):
     host.write_file(paths.metrics, "up 1\n", mode=0o644)
     if archives:
-        charm_metrics.show_archive(paths, 7)
+        charm_metrics.show_archive(paths, 7, ArchiveReport())
     script = charm_metrics.render_script(paths)
     ours, its = socket.socketpair()
     with ours, its, subprocess.Popen(["sh", "-c", script], stdin=its, stdout=its) as process:

@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.ages import format_age
+from etcd_charm.cluster.backups.jobs import AGAIN_S, LATE_S, Job
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.status import format_age
-from etcd_charm.reconcile.relations.backups import AGAIN_S, LATE_S
 from etcd_charm.workload.backups import schedule, snapshots
 from etcd_charm.workload.machine import host
 from tests.unit.etcd_charm.conftest import app_bag
@@ -24,11 +24,11 @@ from tests.unit.etcd_charm.test_workload_files import note_commands, paths
 __all__ = ["paths"]
 
 
-def fire(b, state):
+def fire(b, state, job=Job.SCHEDULED_SNAPSHOT):
     """Let the timer run out."""
     state = b.complete(state)
     with b.context(b.context.on.update_status(), state) as manager:
-        manager.charm.on.scheduled_snapshot.emit()
+        getattr(manager.charm.on, job.value).emit()
         return manager.run()
 
 
@@ -56,10 +56,10 @@ def test_a_standby_takes_its_snapshot_once_it_is_filled(bench):
     make_standby(b, "copying")
     state = b.run(b.context.on.update_status(), fire(b, state))
     assert "snapshot" not in app_bag(state)
-    assert ("snapshot", "etcd/0", True) not in b.engine.cared
+    assert ("scheduled_snapshot", "etcd/0", True) not in b.engine.cared
     make_standby(b, "following")
     b.run(b.context.on.update_status(), state)
-    assert ("snapshot", "etcd/0", True) in b.engine.cared
+    assert ("scheduled_snapshot", "etcd/0", True) in b.engine.cared
 
 
 def test_data_that_differs_is_said(bench):
@@ -75,7 +75,7 @@ def test_a_snapshot_that_does_not_start_is_said(bench):
 
 def test_a_snapshot_that_failed_is_taken_anew_after_an_hour(bench):
     b, state = scheduled(bench, proof_hash=6)
-    again = ("snapshot", "etcd/0", True)
+    again = ("scheduled_snapshot", "etcd/0", True)
     assert again not in b.engine.cared, "not at once"
     relation = state.get_relations("cluster")[0]
     record = json.loads(app_bag(state)["snapshot"])
@@ -130,7 +130,7 @@ def test_a_leader_takes_the_snapshot_that_is_lacking(bench, unit, age_s, problem
     relations = {replace(relation, local_app_data=bag)}
     state = change(state, relations=relations, config={"snapshot-schedule": "daily"})
     state = b.run(b.context.on.leader_elected(), state)
-    assert (("snapshot", "etcd/0", True) in b.engine.cared) is is_owed
+    assert (("scheduled_snapshot", "etcd/0", True) in b.engine.cared) is is_owed
     assert ("on etcd/9, which was removed" in state.app_status.message) is (unit == "etcd/9")
 
 
@@ -173,7 +173,7 @@ def test_the_timer_is_written_once_and_taken_away(paths, monkeypatch):
     schedule.keep_timer(paths, "etcd/0", "*-*-* 04:00")
     assert "OnCalendar=*-*-* 04:00" in timer.read_text()
     assert commands[-1][1:] == ["restart", timer.name], "systemd goes on with the former calendar"
-    schedule.start_now(paths, "etcd/0")
+    schedule.start_job(paths, "etcd/0", Job.SCHEDULED_SNAPSHOT)
     assert commands.pop()[1:] == ["start", "--no-block", "etcd-snapshot-etcd-0.service"]
     schedule.keep_timer(paths, "etcd/0", "")
     assert not timer.exists()

@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import field
+from pathlib import PurePosixPath
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -35,6 +36,10 @@ CHANGES: Final = "changes"
 """The folder of an application's archived changes; each cluster has one below it."""
 SCHEDULED: Final = "scheduled"
 """The folder of its scheduled snapshots."""
+DAILY: Final = "daily"
+"""The folder of the snapshots that it takes without a schedule of the operator's."""
+TRIGGERED: Final = "triggered"
+"""The folder of the snapshots that it takes when the archive needs a base."""
 SNAPSHOT_PREFIX: Final = "etcd-snapshot-"
 """What the names of the charm's snapshots begin with; the time follows."""
 _DATED: Final = re.compile(SNAPSHOT_PREFIX + r"\d{4}(-\d\d){3}(\.\d\d){2}\.tar\.gz")
@@ -190,7 +195,9 @@ def name_folder(model: str, application: str, suffix: str) -> str:
 
 def find_folder(snapshot_id: str) -> str:
     """Return the folder of the application that has taken a snapshot."""
-    return snapshot_id.rpartition("/")[0].removesuffix(f"/{SCHEDULED}")
+    folder = snapshot_id.rpartition("/")[0]
+    parent, _, last = folder.rpartition("/")
+    return parent if parent and last in (SCHEDULED, DAILY, TRIGGERED) else folder
 
 
 def format_place(cluster_id: int, first: int, last: int, branch: str = "") -> str:
@@ -230,3 +237,18 @@ def list_outdated(names: Iterable[str], newest: str, kept: int) -> list[str]:
     folder = "".join(newest.rpartition("/")[:2])
     own = (name for name in names if name.startswith(folder) and is_dated(name[len(folder) :]))
     return sorted((name for name in own if name < newest), reverse=True)[kept - 1 :]
+
+
+def list_superseded(names: Iterable[str], newest: str, kept: int) -> list[str]:
+    """Return the daily and triggered snapshots that have so many later ones by the calendar.
+
+    A triggered snapshot supersedes none: the one before it may be the last base before a gap.
+    """
+    folder = find_folder(newest)
+    paths = [path for path in map(PurePosixPath, names) if is_dated(path.name)]
+    periodic = (PurePosixPath(folder, SCHEDULED), PurePosixPath(folder, DAILY))
+    automatic = (PurePosixPath(folder, DAILY), PurePosixPath(folder, TRIGGERED))
+    last = PurePosixPath(newest).name
+    later = sorted(path.name for path in paths if path.parent in periodic and path.name <= last)
+    limit = later[-kept] if len(later) >= kept else ""
+    return [str(path) for path in paths if path.parent in automatic and path.name < limit]

@@ -11,6 +11,7 @@ from collections.abc import Callable
 import ops
 
 from etcd_charm.cluster import status
+from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.conditions import Condition, Level
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import name_member
@@ -81,10 +82,10 @@ class Actions:
             **RefreshActions(self.context).list_work(),
         }
 
-    def take_scheduled_snapshot(self) -> None:
-        """Do what the timer of the option snapshot-schedule asks for."""
+    def run_job(self, job: Job) -> None:
+        """Run a backup job that a timer or an earlier hook has started."""
         try:
-            SnapshotActions(self.context).take_scheduled()
+            SnapshotActions(self.context).take_scheduled(job)
         except Retry as obstacle:
             logger.warning("no scheduled snapshot: %s", obstacle)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import ops
 
+from etcd_charm.cluster.backups.jobs import Job, is_trigger_due, record_snapshot
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     Access,
@@ -17,14 +18,16 @@ from etcd_charm.cluster.facts import (
     Facts,
     Restore,
     RestoreState,
-    SnapshotRecord,
 )
 from etcd_charm.cluster.interfaces.access import list_role_changes
 from etcd_charm.cluster.interfaces.buckets import (
+    DAILY,
     SCHEDULED,
+    TRIGGERED,
     choose_second,
     format_place,
     is_encrypted,
+    list_superseded,
 )
 from etcd_charm.cluster.members.restore import SWAPPED, cancel, find_seen_revision, read_state
 from etcd_charm.cluster.plan import UNUSABLE
@@ -50,13 +53,14 @@ from etcd_charm.reconcile.relations.backups import (
     choose_folder,
     find_key_problem,
     keep_archiver,
+    look_at_bucket,
     read_bucket,
     read_snapshot_key,
 )
 from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
-from etcd_charm.workload.backups.snapshots import describe_new_folder
+from etcd_charm.workload.backups.snapshots import AUTOMATIC, describe_new_folder
 from etcd_charm.workload.engines.interface import (
     Proof,
     RestoreOptions,
@@ -70,6 +74,7 @@ from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 logger = logging.getLogger(__name__)
 
 SCHEDULED_FOLDER = SNAPSHOT_FOLDER / SCHEDULED
+AUTOMATIC_FOLDER = SNAPSHOT_FOLDER / AUTOMATIC
 UNVERIFIED_FOLDER = SCHEDULED_FOLDER / "unverified"
 """Has the last scheduled snapshot until a member has served from it: it takes no good one's place."""
 CUT_OFF = "this member has no quorum: the snapshot lacks what the others have written without it"
@@ -178,7 +183,7 @@ class SnapshotActions:
         bucket = read_bucket(self.context.charm.model)
         return self.context.workload.open_store(bucket) if bucket else None
 
-    def take_scheduled(self) -> None:
+    def take_scheduled(self, job: Job) -> None:
         """Take a snapshot by itself, start a member on it, compare, and record how that went.
 
         A snapshot that has never been tried is none: its member has to serve, and its data has to
@@ -190,6 +195,10 @@ class SnapshotActions:
         juju, facts = self.context.observe()
         if not juju.is_leader or not juju.cluster_id:
             return
+        if job is Job.TRIGGERED_SNAPSHOT:
+            facts = look_at_bucket(self.context.charm, self.context.workload, facts)
+            if not is_trigger_due(facts):  # another snapshot came first
+                return
         if facts.restore is not None or facts.rebuild is not None:
             raise Retry("a restore or a rebuild is under way")
         if facts.engine.is_running and _is_cut_off(facts):
@@ -197,20 +206,18 @@ class SnapshotActions:
         _demand_voter(facts)
         demand_filled(facts)
         bag = self.context.lead(juju)
-        made_at = int(time.time())
         try:
-            problem = self._try_scheduled(juju, facts)
+            problem = self._try_scheduled(juju, facts, job)
         except (Retry, NeedsOperator) as error:
             problem = str(error)
         except OSError as error:
             problem = f"{error.filename or SCHEDULED_FOLDER}: {error.strerror or error}"
         if problem:
             logger.warning("scheduled snapshot: %s", problem)
-        last_good = juju.snapshot.verified_s if juju.snapshot else 0
-        record = SnapshotRecord(juju.unit, made_at, problem, last_good if problem else made_at)
+        record = record_snapshot(facts, job, problem, int(time.time()))
         bag[bags.SNAPSHOT] = bags.encode_snapshot(record)
 
-    def _try_scheduled(self, juju: JujuFacts, facts: Facts) -> str:
+    def _try_scheduled(self, juju: JujuFacts, facts: Facts, job: Job) -> str:
         """Return what is wrong with the snapshot that was taken."""
         wanted = juju.describe_wanted()
         if wanted is None:
@@ -226,18 +233,25 @@ class SnapshotActions:
         problem = self._compare(facts, proof)
         if not problem:
             kept = juju.settings.snapshot_retention
-            archive = workload.keep_snapshot(taken.path, SCHEDULED_FOLDER, kept)
-            self._copy_scheduled(archive, kept, place)
+            kind = DAILY if juju.settings.has_default_schedule else SCHEDULED
+            kind = TRIGGERED if job is Job.TRIGGERED_SNAPSHOT else kind
+            local = (SCHEDULED_FOLDER, kept) if kind == SCHEDULED else (AUTOMATIC_FOLDER, 1)
+            self._copy_scheduled(workload.keep_snapshot(taken.path, *local), kind, kept, place)
         return problem
 
-    def _copy_scheduled(self, archive: Path, kept: int, place: str) -> None:
+    def _copy_scheduled(self, archive: Path, kind: str, kept: int, place: str) -> None:
         store = self._open_store()
         if store is None:
             return
-        folder = f"{choose_folder(self.context.charm)}/{SCHEDULED}"
+        folder = choose_folder(self.context.charm)
         try:
-            snapshot_id = store.put(archive, folder, read_snapshot_key(self.context.charm), place)
-            store.keep_newest(snapshot_id, kept)
+            snapshot_id = store.put(
+                archive, f"{folder}/{kind}", read_snapshot_key(self.context.charm), place
+            )
+            if kind == SCHEDULED:
+                store.keep_newest(snapshot_id, kept)
+            names = (str(entry.path) for entry in store.list_snapshots(folder))
+            store.remove(list_superseded(names, snapshot_id, kept))
         except NeedsOperator as error:
             raise NeedsOperator(
                 f"it is on {self.context.charm.unit.name} only: {error}"

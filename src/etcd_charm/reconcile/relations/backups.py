@@ -10,9 +10,11 @@ from typing import Final
 
 import ops
 
-from etcd_charm.cluster.ages import format_age, has_passed
+from etcd_charm.cluster.ages import has_passed
+from etcd_charm.cluster.backups.jobs import can_back_up, decide_snapshot
+from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import Facts
+from etcd_charm.cluster.facts import Facts, ModelFacts
 from etcd_charm.cluster.interfaces.buckets import (
     KEYS,
     SECRET_FIELD,
@@ -28,7 +30,7 @@ from etcd_charm.cluster.steps import Waiting, WokenBy
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
-from etcd_charm.workload.engines.interface import ArchiveReport, Archiving, Workload
+from etcd_charm.workload.engines.interface import Archiving, Workload
 
 ENDPOINT: Final = "s3-parameters"
 VERSIONS: Final = {"version": "1", "lib-version": "1.0"}
@@ -37,15 +39,6 @@ KEY_OPTION: Final = "snapshot-key"
 SILENT_SINCE: Final = "provider-silent-since"
 SILENCE_S: Final = 30
 """Longer than a provider takes for its relation-created hook, in which it names its version."""
-
-
-AGAIN_S: Final = 3600
-"""After a scheduled snapshot that failed: what was in its way may have gone."""
-LATE_S: Final = 120
-"""A timer fires up to a minute and a half after its time."""
-
-PATIENCE_S: Final = 120
-"""A bucket that is away for less is no news."""
 
 
 class Unanswered(NeedsOperator):
@@ -112,7 +105,7 @@ def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fa
     """Add what keeps snapshots and changes from the related bucket: the leader says it for all units."""
     if not facts.is_leader:
         return facts
-    facts = _add_archiver(workload.read_archiver(), facts)
+    facts = replace(facts, archive=workload.read_archiver())
     try:
         bucket = read_bucket(charm.model)
         return replace(facts, bucket_problem=workload.check_bucket(bucket) if bucket else "")
@@ -123,30 +116,20 @@ def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fa
 
 
 def catch_up(workload: Workload, facts: Facts) -> None:
-    """Have the leader take a scheduled snapshot now, if there is none that the calendar asks for."""
-    if not facts.is_leader or facts.is_dying or not facts.settings.snapshot_schedule:
-        return
-    if facts.view is None or not facts.view.has_quorum or facts.restore or facts.rebuild:
-        return
-    if not facts.view.is_being_filled and _is_snapshot_owed(workload, facts):
-        workload.start_scheduled(facts.unit)
+    """Start the backup job that is due, if there is one. It runs after this hook."""
+    scheduled_s = None
+    if can_back_up(facts) and (calendar := facts.settings.snapshot_schedule):
+        last_s = facts.snapshot.taken_s if facts.snapshot else 0
+        scheduled_s = workload.find_scheduled(facts.unit, calendar, last_s)
+    if job := decide_snapshot(facts, scheduled_s):
+        workload.start_job(facts.unit, job)
 
 
-def _is_snapshot_owed(workload: Workload, facts: Facts) -> bool:
-    """Whether the last one failed, went with its unit, or was not taken.
-
-    None is taken while the leader's machine is off, and before another unit leads.
-    """
-    record = facts.snapshot
-    if record is not None and record.problem:
-        return record.unit != facts.unit or has_passed(AGAIN_S, record.taken_s, facts.now_s)
-    if record is not None and (
-        record.unit not in facts.units_alive or record.taken_s > facts.now_s + AGAIN_S
-    ):
-        return True  # or its time is that of a clock that was ahead
-    calendar = facts.settings.snapshot_schedule
-    due_s = workload.find_scheduled(facts.unit, calendar, record.taken_s if record else 0)
-    return due_s is not None and facts.now_s >= due_s + LATE_S
+def summarise_backups(charm: ops.CharmBase, facts: ModelFacts) -> BackupSummary:
+    """Return what the metrics say about backups."""
+    settings = facts.settings
+    is_archiving = find_relation(charm.model) is not None and bool(settings.archive_age_s)
+    return BackupSummary(facts.snapshot, settings.snapshot_schedule, is_archiving)
 
 
 def read_snapshot_key(charm: ops.CharmBase) -> str:
@@ -211,14 +194,3 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
             cluster_id=facts.view.cluster_id or int(facts.cluster_id or "0", 16),
         ),
     )
-
-
-def _add_archiver(report: ArchiveReport, facts: Facts) -> Facts:
-    """Add what has kept changes from the bucket for long enough to be said, or from being of use."""
-    if report.problem and facts.now_s - report.since_s >= PATIENCE_S:
-        age = format_age(facts.now_s - report.since_s)
-        return replace(facts, archive_problem=f"no changes archived for {age}: {report.problem}")
-    if report.lacks_snapshot:
-        text = "point-in-time recovery needs a snapshot: run the action snapshot"
-        return replace(facts, archive_note=text)
-    return facts

@@ -10,6 +10,7 @@ from dataclasses import asdict
 from dataclasses import fields as list_fields
 from typing import Any, Final
 
+from etcd_charm.cluster.backups.records import SnapshotRecord
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
     Claim,
@@ -21,7 +22,6 @@ from etcd_charm.cluster.facts import (
     Restore,
     Rotated,
     Rotation,
-    SnapshotRecord,
     Turn,
     UnitName,
     Upgrade,
@@ -267,7 +267,12 @@ def decode_snapshot(bag: Mapping[str, str]) -> SnapshotRecord | None:
         return None
     verified = fields.get("verified", "0" if fields["problem"] else fields["taken"])
     return SnapshotRecord(
-        UnitName(fields["unit"]), int(fields["taken"]), fields["problem"], int(verified)
+        fields["unit"],
+        int(fields["taken"]),
+        fields["problem"],
+        int(verified),
+        int(fields.get("finished", "0")),
+        tuple(map(int, fields.get("triggered", "").split())),
     )
 
 
@@ -278,6 +283,8 @@ def encode_snapshot(record: SnapshotRecord) -> str:
         "taken": str(record.taken_s),
         "problem": record.problem,
         "verified": str(record.verified_s),
+        "finished": str(record.finished_s),
+        "triggered": " ".join(map(str, record.triggered_s)),
     }
     return json.dumps(fields)
 

@@ -20,6 +20,7 @@ import ops
 import yaml
 
 from etcd_charm.reconcile.gather import JujuFacts
+from etcd_charm.reconcile.relations.backups import summarise_backups
 from etcd_charm.reconcile.relations.endpoints import list_relations
 from etcd_charm.workload.engines.interface import Workload
 
@@ -54,8 +55,7 @@ class Monitoring:
             if bag.get(KEY, "") != text:
                 bag[KEY] = text
         _, port = juju.settings.metrics_ports if relations else (0, 0)
-        calendar = juju.settings.snapshot_schedule
-        self._workload.show_metrics(juju.unit, port, juju.snapshot, calendar)
+        self._workload.show_metrics(juju.unit, port, summarise_backups(self._charm, juju))
 
     def _describe(self, ports: tuple[int, int]) -> dict[str, object]:
         charm, model = self._charm, self._charm.model

@@ -16,11 +16,12 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
+from etcd_charm.cluster.backups.records import ArchiveReport
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.workload.backups import room, snapshots
 from etcd_charm.workload.engines import install
-from etcd_charm.workload.engines.interface import ArchiveReport, Archiving
+from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.http_proxy import find_proxy

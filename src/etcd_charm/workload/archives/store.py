@@ -16,7 +16,14 @@ from pathlib import Path
 from typing import IO, Final
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import CHANGES, ENCRYPTED, SCHEDULED, is_dated
+from etcd_charm.cluster.interfaces.buckets import (
+    CHANGES,
+    DAILY,
+    ENCRYPTED,
+    SCHEDULED,
+    TRIGGERED,
+    is_dated,
+)
 from etcd_charm.cluster.interfaces.histories import (
     find_end_s,
     is_end_known,
@@ -232,25 +239,34 @@ class ArchiveStore:
         """
         listed = list(self._objects.list_snapshots(self._folder))
         listed.sort(key=lambda entry: not is_dated(entry.path.name))
-        own = list(filter(self._is_own, listed))
+        automatic = [one for one in listed if self._is_in(one, DAILY, TRIGGERED)]
+        others = [one for one in listed if not self._is_in(one, DAILY, TRIGGERED)]
+        own = [one for one in others if self._is_in(one, "", SCHEDULED)]
         names = list(dict.fromkeys(one.path.name for one in own))[:count]  # a copy counts no more
-        newest = {*listed[:count], *(one for one in own if one.path.name in names)}
+        newest = {*others[:count], *(one for one in own if one.path.name in names)}
+        # Automatic snapshots take no other's place, so that they shorten nobody's recovery range.
+        regular = [one.path.name for one in listed if self._is_in(one, "", SCHEDULED, DAILY)]
+        limit = regular[count - 1] if len(regular) >= count else ""
+        newest.update(one for one in automatic if one.path.name >= limit)
         entries = [one for one in listed if one in newest or str(one.path) == snapshot_id]
         places = [(entry, self._read_place(entry, snapshot_id)) for entry in entries]
         folders = self._list_folders()
         bases = _place_renamed(base for one in places if (base := _read_base(*one, folders)))
         return bases, {base.history: {} for base in bases} | folders
 
-    def _is_own(self, entry: SnapshotEntry) -> bool:
-        folders = Path(self._folder), Path(self._folder, SCHEDULED)
-        return entry.path.parent in folders and is_dated(entry.path.name)
+    def _is_in(self, entry: SnapshotEntry, *folders: str) -> bool:
+        paths = (Path(self._folder, folder) for folder in folders)
+        return entry.path.parent in paths and is_dated(entry.path.name)
 
     def _read_place(self, entry: SnapshotEntry, snapshot_id: str) -> str:
         """Return what a snapshot says. Somebody else's file may be closed to this access key."""
         try:
             return self._objects.read_place(str(entry.path))
         except NeedsOperator:
-            if self._is_own(entry) or str(entry.path) == snapshot_id:
+            if (
+                self._is_in(entry, "", SCHEDULED, DAILY, TRIGGERED)
+                or str(entry.path) == snapshot_id
+            ):
                 raise
             return ""
 

@@ -1,12 +1,13 @@
-"""The systemd timer for scheduled snapshots.
+"""The systemd timer for scheduled snapshots, and the other backup jobs.
 
-Every unit has it, and the one that leads when it fires takes the snapshot: so it goes on whoever
+Every unit has the timer, and the one that leads when it fires takes the snapshot: so it goes on whoever
 leads. The calendar is systemd's, and systemd judges it.
 """
 
 import contextlib
 from pathlib import Path
 
+from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.workload.engines.service import (
     is_enabled,
@@ -17,8 +18,9 @@ from etcd_charm.workload.engines.service import (
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
-EVENT = "scheduled_snapshot"
-"""Name of the charm's own event that the timer dispatches."""
+JOB_S = 3600
+"""The time limit of a job. `juju-exec` can hang for good if it is called during a refresh (LP 2055184),
+and systemd starts no job again while it is still running."""
 SPREAD_S = 30
 """Timers of all models on a cloud that say `daily` need not fire in the same second."""
 
@@ -33,11 +35,18 @@ def read_since(paths: Paths, unit: str) -> int:
     return round(timer.stat().st_mtime) if timer.is_file() else 0
 
 
-def start_now(paths: Paths, unit: str) -> None:
-    """Do what the timer does; once, however often it is asked before the unit gets to it."""
-    service = _find_timer(paths, unit).with_suffix(".service")
-    with contextlib.suppress(host.ProgramFailed):  # the next hook asks again
-        host.run_program(["systemctl", "start", "--no-block", service.name])
+def start_job(paths: Paths, unit: str, job: Job) -> None:
+    """Start a job in the background; once, however often it is asked before the unit gets to it."""
+    if job is Job.SCHEDULED_SNAPSHOT:
+        service = _find_timer(paths, unit).with_suffix(".service")
+        command = ["systemctl", "start", "--no-block", service.name]
+    else:
+        name = f"etcd-{job.value}-{unit}".replace("/", "-").replace("_", "-")
+        command = ["systemd-run", "--no-block", "--collect", "--quiet", f"--unit={name}"]
+        command += ["--property=Type=oneshot", f"--property=TimeoutStartSec={JOB_S}"]
+        command += list_dispatch_command(unit, paths.charm, job.value)
+    with contextlib.suppress(host.ProgramFailed):  # it runs already, or the next hook asks again
+        host.run_program(command)
 
 
 def find_flaw(paths: Paths, unit: str, calendar: str) -> tuple[Problem, ...]:
@@ -74,10 +83,11 @@ def keep_timer(paths: Paths, unit: str, calendar: str) -> None:
         f"[Unit]\nDescription=Snapshots of {unit}\n\n[Timer]\nOnCalendar={calendar}\n"
         f"RandomizedDelaySec={SPREAD_S}\n\n[Install]\nWantedBy=timers.target\n"
     )
-    command = list_dispatch_command(unit, paths.charm, EVENT)
+    command = list_dispatch_command(unit, paths.charm, Job.SCHEDULED_SNAPSHOT.value)
     words = " ".join(host.quote_for_systemd(word) for word in command)
     job = (
         f"[Unit]\nDescription=A snapshot by {unit}\n\n[Service]\nType=oneshot\nExecStart={words}\n"
+        f"TimeoutStartSec={JOB_S}\n"
     )
 
     def restart() -> None:

@@ -28,6 +28,8 @@ from etcd_charm.workload.machine.paths import LOGIN_USER, SNAPSHOT_FOLDER
 from etcdwire.data_classes import frozen
 
 DATABASE = "snapshot.db"
+AUTOMATIC = "automatic"
+"""The folder on a unit with the newest daily or triggered snapshot. The bucket has the others."""
 V2_KEYS = "v2-keys.json"
 BLOCK_BYTES = 512
 """Of `st_blocks`, whatever the file system's blocks are."""
@@ -39,10 +41,8 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
     It is private before it has content, and appears under its name only when whole and on the disk.
     One that was there before is renamed by its time.
     """
-    owner = LOGIN_USER if host.user_exists(LOGIN_USER) else "root"
-    for folder in reversed(path.parents):
-        if not folder.is_dir():
-            host.ensure_directory(folder, mode=0o700, user=owner, group=owner)
+    owner = _choose_owner()
+    _make_folders(path.parent)
     prefix = f".archive-{socket.gethostname()}+"  # other machines may be writing to this folder
     for leftover in path.parent.glob(f"{prefix}*"):  # of an action that was cut short
         shutil.rmtree(leftover, ignore_errors=True)
@@ -57,6 +57,17 @@ def write_for_login_user(path: Path, write: Callable[[Path], None]) -> None:
             path.rename(path.with_name(f"{made}-{path.name}"))
         temporary.replace(path)
     host.sync_path(path.parent)
+
+
+def _choose_owner() -> str:
+    return LOGIN_USER if host.user_exists(LOGIN_USER) else "root"
+
+
+def _make_folders(target: Path) -> None:
+    for folder in (*reversed(target.parents), target):
+        if not folder.is_dir():
+            owner = _choose_owner()
+            host.ensure_directory(folder, mode=0o700, user=owner, group=owner)
 
 
 def demand_folder(target: Path) -> None:
@@ -311,12 +322,17 @@ def list_with_scheduled(target: Path) -> tuple[SnapshotEntry, ...]:
     demand_folder(target)
     if not target.is_dir() and target != SNAPSHOT_FOLDER:  # the first snapshot makes that one
         raise NeedsOperator(f"there is no folder {target}")
-    found = (*list_snapshots(target), *list_snapshots(target / SCHEDULED))
+    found = (
+        *list_snapshots(target),
+        *list_snapshots(target / SCHEDULED),
+        *list_snapshots(target / AUTOMATIC),
+    )
     return tuple(sorted(found, key=lambda entry: entry.path.name, reverse=True))
 
 
 def keep_snapshot(source: Path, target: Path, kept: int) -> Path:
     """Move a snapshot into a folder, and delete older ones there but for so many; return its path."""
+    _make_folders(target)
     path = source.replace(target / source.name)
     host.sync_path(target)
     names = (entry.path.name for entry in list_snapshots(target))

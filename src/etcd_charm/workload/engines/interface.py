@@ -10,6 +10,8 @@ from dataclasses import field
 from pathlib import Path
 from typing import IO, Protocol
 
+from etcd_charm.cluster.backups.jobs import Job
+from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.facts import (
     Access,
@@ -18,7 +20,6 @@ from etcd_charm.cluster.facts import (
     LogPosition,
     MemberId,
     RestoreState,
-    SnapshotRecord,
 )
 from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
@@ -350,19 +351,6 @@ class Archiving:
     """Another cluster may get the address of a lost member. 0 for whichever answers."""
 
 
-@frozen
-class ArchiveReport:
-    """How the archiver is."""
-
-    since_s: int = 0
-    """Since when changes do not get into the bucket; 0 if they do."""
-    problem: str = ""
-    lacks_snapshot: bool = False
-    """Whether the bucket has no snapshot that the changes continue."""
-    ended_branch: str | None = None
-    """One that the cluster has left: no changes are taken until there is another."""
-
-
 class SnapshotStore(Protocol):
     """Snapshots beyond this machine. The real one is `object_store.ObjectStore`."""
 
@@ -650,8 +638,8 @@ class Workload(OptionsHere, Protocol):
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         """Return when a snapshot is due next after a time, and since this unit has the calendar."""
 
-    def start_scheduled(self, unit: str) -> None:
-        """Have a scheduled snapshot taken after this hook."""
+    def start_job(self, unit: str, job: Job) -> None:
+        """Run a backup job after this hook."""
 
     def read_restore(self) -> RestoreReport:
         """Return how far the last restore on this machine came."""
@@ -659,9 +647,7 @@ class Workload(OptionsHere, Protocol):
     def read_revision(self, urls: Sequence[str]) -> int:
         """Return the revision of the key space, 0 if no member answers."""
 
-    def show_metrics(
-        self, unit: str, port: int, snapshot: SnapshotRecord | None, calendar: str
-    ) -> None:
+    def show_metrics(self, unit: str, port: int, backups: BackupSummary) -> None:
         """Show what the charm knows at a port of the loopback address, 0 for nowhere."""
 
     def write_private(self, path: Path, write: Callable[[Path], None]) -> None:

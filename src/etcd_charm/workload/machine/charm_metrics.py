@@ -1,7 +1,7 @@
 """Metrics of the charm itself, for Prometheus.
 
 Systemd listens, and starts a script for each scrape that answers with a file: between scrapes
-nothing runs. All values are points in time, so the page is right however long ago it was written.
+nothing runs. No value is an age, so the page is right however long ago it was written.
 """
 
 import contextlib
@@ -9,8 +9,8 @@ import datetime as dt
 import re
 from collections.abc import Collection, Mapping
 
+from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import SnapshotRecord
 from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
@@ -18,11 +18,23 @@ from etcd_charm.workload.machine.paths import USER, Paths
 NAME = "etcd-charm-metrics"
 ANSWER_S = 10
 """A scraper has sent its request by then."""
+CERTIFICATE = "etcd_charm_certificate_expiry_timestamp_seconds"
+SNAPSHOT = "etcd_charm_snapshot_timestamp_seconds"
+SNAPSHOT_DUE = "etcd_charm_snapshot_due_timestamp_seconds"
+SCHEDULE_ENABLED = "etcd_charm_snapshot_schedule_enabled"
+ARCHIVE_ENABLED = "etcd_charm_archive_enabled"
+ARCHIVE_RESTORABLE = "etcd_charm_archive_restorable"
+ARCHIVE_GAP = "etcd_charm_archive_gap_timestamp_seconds"
+ARCHIVE = "etcd_charm_archive_timestamp_seconds"
 TEXTS: Mapping[str, str] = {
-    "etcd_charm_certificate_expiry_timestamp_seconds": "When this unit's first certificate ends.",
-    "etcd_charm_snapshot_timestamp_seconds": "When the last good scheduled snapshot was taken.",
-    "etcd_charm_snapshot_due_timestamp_seconds": "When the next one has to be there.",
-    "etcd_charm_archive_timestamp_seconds": "Until then every change is in the bucket.",
+    CERTIFICATE: "When this unit's first certificate ends.",
+    SNAPSHOT: "When the last good scheduled snapshot was taken.",
+    SNAPSHOT_DUE: "When the next one has to be there.",
+    SCHEDULE_ENABLED: "1 if the charm takes snapshots on a schedule.",
+    ARCHIVE_ENABLED: "1 if the Juju leader should archive changes.",
+    ARCHIVE_RESTORABLE: "1 if the bucket has a snapshot that the archived changes continue.",
+    ARCHIVE_GAP: "When the archiver last found that changes are missing.",
+    ARCHIVE: "Until then every change is in the bucket.",
 }
 _PORT = re.compile(r"^ListenStream=127\.0\.0\.1:(\d+)$", re.MULTILINE)
 _NEXT = re.compile(r"^ *(?:Next elapse|\(in UTC\)): \w+ (\S+ \S+) UTC$", re.MULTILINE)
@@ -30,24 +42,23 @@ _NEXT = re.compile(r"^ *(?:Next elapse|\(in UTC\)): \w+ (\S+ \S+) UTC$", re.MULT
 
 def list_figures(
     certificate_end: dt.datetime | None,
-    snapshot: SnapshotRecord | None,
-    calendar: str,
+    backups: BackupSummary,
     scheduled_since_s: int,
 ) -> dict[str, int]:
     """Return the figures by name; what is not known or not wanted is left out.
 
     The next snapshot is due after the last good one, or after the schedule was made.
     """
-    certificate, taken, due, _ = TEXTS
-    verified_s = snapshot.verified_s if snapshot else 0
-    figures = {}
+    calendar = backups.calendar
+    verified_s = backups.snapshot.verified_s if backups.snapshot else 0
+    figures = {SCHEDULE_ENABLED: int(bool(calendar)), ARCHIVE_ENABLED: int(backups.is_archiving)}
     if certificate_end is not None:
-        figures[certificate] = round(certificate_end.timestamp())
+        figures[CERTIFICATE] = round(certificate_end.timestamp())
     if calendar and verified_s:
-        figures[taken] = verified_s
+        figures[SNAPSHOT] = verified_s
     next_s = find_next(calendar, max(verified_s, scheduled_since_s)) if calendar else None
     if next_s is not None:
-        figures[due] = next_s
+        figures[SNAPSHOT_DUE] = next_s
     return figures
 
 
@@ -72,9 +83,12 @@ def render_page(figures: Mapping[str, int]) -> str:
     )
 
 
-def show_archive(paths: Paths, until_s: int) -> None:
-    """Show until when every change is in the bucket, as the archiver knows it."""
-    page = render_page({list(TEXTS)[-1]: until_s})
+def show_archive(paths: Paths, until_s: int, report: ArchiveReport) -> None:
+    """Show the archiver's report, and until when every change is in the bucket."""
+    figures = {ARCHIVE_RESTORABLE: int(not report.lacks_snapshot)}
+    if report.gap_s:
+        figures[ARCHIVE_GAP] = report.gap_s
+    page = render_page({**figures, ARCHIVE: until_s})  # last: see `read_archive`
     host.write_file(paths.archive_metrics, page, mode=0o644)
 
 

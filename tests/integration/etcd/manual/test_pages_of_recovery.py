@@ -3,7 +3,6 @@
 import re
 from pathlib import Path
 
-import jubilant
 import pytest
 
 from kvclient import KvClientError
@@ -129,7 +128,7 @@ def test_back_up_to_s3_and_recover_to_a_point_in_time(juju, shell, keys, tmp_pat
         backup.replace("secret:<store-keys>", backup.run("add-secret store-keys").strip())
         backup.replace("secret:<etcd-snapshots>", backup.run("add-secret etcd-snapshots").strip())
         backup.run("juju integrate")
-        juju.wait(lambda status: jubilant.all_active(status) and jubilant.all_agents_idle(status))
+        juju.wait(lambda status: "verified snapshot" in status.apps["etcd"].app_status.message)
         backup.run("list-snapshots", shows=".tar.gz.enc")
 
         page = Page("docs/how-to/point-in-time-recovery.md", shell)
@@ -142,7 +141,6 @@ def test_back_up_to_s3_and_recover_to_a_point_in_time(juju, shell, keys, tmp_pat
         page.run("verify-snapshot", shows="output: a member serves from")
         page.run("restore time=")
         wait_idle(juju)
-        page.run("snapshot")
         page.end()
         assert keys.get("greeting") == "hello"
 

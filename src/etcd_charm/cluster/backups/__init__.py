@@ -1,0 +1,1 @@
+"""Decisions about backups: which job is due, and what the status says."""

@@ -1,0 +1,49 @@
+"""What the application's status says about backups."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from etcd_charm.cluster.ages import format_age
+from etcd_charm.cluster.backups.jobs import needs_base
+from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
+from etcd_charm.cluster.facts import Facts
+
+PATIENCE_S: Final = 120
+"""A bucket that is away for less is no news."""
+
+
+def list_backup_conditions(facts: Facts) -> Iterator[Condition]:
+    """Give the conditions of the bucket, the archive and the last snapshot."""
+    if facts.snapshot_key_problem:
+        yield Code.BACKUP_FAILING.report(facts.snapshot_key_problem)
+    if facts.bucket_problem:
+        yield Code.BACKUP_FAILING.report(f"snapshots stay on the units: {facts.bucket_problem}")
+    if facts.bucket_awaited:
+        yield Code.BACKUP.report(facts.bucket_awaited)
+    yield from _list_archive(facts)
+    yield from _list_snapshot(facts)
+
+
+def _list_archive(facts: Facts) -> Iterator[Condition]:
+    report = facts.archive
+    if report.problem and facts.now_s - report.since_s >= PATIENCE_S:
+        text = f"no changes archived for {format_age(facts.now_s - report.since_s)}"
+        yield Code.ARCHIVE_BEHIND.report(f"{text}: {report.problem}", retry_after_s=RECHECK_S)
+    elif needs_base(facts) and not facts.bucket_awaited:
+        subject = "recovery" if report.lacks_snapshot else "the bucket"
+        text = f"{subject} needs a snapshot: one follows"
+        yield Code.BACKUP.report(text, retry_after_s=RECHECK_S)
+
+
+def _list_snapshot(facts: Facts) -> Iterator[Condition]:
+    record, has_schedule = facts.snapshot, bool(facts.settings.snapshot_schedule)
+    if record is None:
+        return
+    if record.problem:
+        if has_schedule or needs_base(facts):
+            yield Code.BACKUP_FAILING.report(f"scheduled snapshot failed: {record.problem}")
+    elif has_schedule:
+        text = f"verified snapshot {format_age(facts.now_s - record.taken_s)} ago"
+        if record.unit not in facts.units_alive:
+            text += f" on {record.unit}, which was removed: another one follows"
+        yield Code.BACKUP.report(text)
