@@ -15,6 +15,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from functools import partial
 from types import TracebackType
 from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
 
 from etcdwire import messages as m
 from kvclient.async_base_client import AsyncBaseClient
@@ -55,6 +56,13 @@ def _coroutine_function(function: F) -> F:
         return inspect.markcoroutinefunction(function)
     vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
     return function
+
+
+def _find_caller() -> asyncio.Task[Any] | None:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # the coroutine is made before there is an event loop
+        return None
 
 
 class AsyncKeptLease:
@@ -298,6 +306,10 @@ class AsyncLock(_Candidate):
     def __init__(self, client: AsyncBaseClient, name: Text, ttl_s: int = 10) -> None:
         """``ttl_s``: the lock expires when its holder has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
+        self._attempts: WeakKeyDictionary[asyncio.Task[Any], Coroutine[Any, Any, bool]]
+        self._attempts = WeakKeyDictionary()
+        """Each task's last ``acquire``, until it succeeds. One that is cancelled before it starts runs
+        no code, so only its coroutine shows that it has ended."""
 
     @_coroutine_function
     def acquire(self) -> Coroutine[Any, Any, bool]:
@@ -310,20 +322,33 @@ class AsyncLock(_Candidate):
             LockLostError: the lease ended, the key was deleted, or another task called ``release``.
             KvClientError: the cluster does not answer; once it is in the queue, for up to ``ttl_s``.
         """
-        try:
-            asker = asyncio.current_task()
-        except RuntimeError:  # its coroutine is made before there is an event loop
-            asker = None
-        return self._acquire(asker)
+        asker = _find_caller()
+        attempt = self._acquire(asker)
+        if asker is not None:
+            self._attempts[asker] = attempt
+        return attempt
 
     async def _acquire(self, asker: asyncio.Task[Any] | None) -> bool:
         await self._win(None, asker)
         if asker is not None:
             self._turn.hand_to(asker)
+            self._attempts.pop(asker, None)
         return True
 
-    async def release(self) -> None:
-        """Release the lock, or end another task's wait for it with ``LockLostError``."""
+    @_coroutine_function
+    def release(self) -> Coroutine[Any, Any, None]:
+        """Release the lock, or end another task's wait for it with ``LockLostError``.
+
+        The first call after this task's failed ``acquire`` does nothing, so it is safe in ``finally``.
+        """
+        return self._release(_find_caller())
+
+    async def _release(self, caller: asyncio.Task[Any] | None) -> None:
+        if caller is not None and caller in self._attempts:
+            has_failed = inspect.getcoroutinestate(self._attempts[caller]) == inspect.CORO_CLOSED
+            if has_failed and not self._turn.is_held_by(caller):
+                del self._attempts[caller]
+                return
         await self._leave()
 
     async def __aenter__(self) -> AsyncLock:  # noqa: PYI034 - Self needs Python 3.11

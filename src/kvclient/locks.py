@@ -36,7 +36,7 @@ from kvclient.coordination.recipes import (
     warn_still_held,
     write_guarded,
 )
-from kvclient.coordination.thread_turns import ThreadTurn
+from kvclient.coordination.thread_turns import FailedAttempts, ThreadTurn
 from kvclient.errors import KvClientError, Unavailable
 from kvclient.methods.calls import ask, drive, take_steps
 from kvclient.methods.limited import LimitedCalls
@@ -252,6 +252,7 @@ class Lock(_Candidate):
     def __init__(self, client: BaseClient, name: Text, ttl_s: int = 10) -> None:
         """``ttl_s``: the lock expires when its holder has not renewed it for so long."""
         super().__init__(client, name, ttl_s)
+        self._failed = FailedAttempts()
 
     def acquire(self, timeout_s: float | None = None) -> bool:
         """Wait for the lock; False if somebody else still holds it when the time is over.
@@ -265,11 +266,22 @@ class Lock(_Candidate):
             LockLostError: the lease ended, the key was deleted, or another thread called ``release``.
             Unavailable: no member answered in time; once it is in the queue, for up to ``ttl_s``.
         """
-        return self._win(None, timeout_s)
+        self._failed.pop()
+        is_held = False
+        try:
+            is_held = self._win(None, timeout_s)
+        finally:
+            if not is_held:
+                self._failed.add()
+        return is_held
 
     def release(self) -> None:
-        """Release the lock, or end another thread's wait for it with ``LockLostError``."""
-        self._leave()
+        """Release the lock, or end another thread's wait for it with ``LockLostError``.
+
+        The first call after this thread's failed ``acquire`` does nothing, so it is safe in ``finally``.
+        """
+        if not self._failed.pop() or self._turn.is_own:
+            self._leave()
 
     def __enter__(self) -> Lock:  # noqa: PYI034 - Self needs Python 3.11
         was_held = self._turn.is_own

@@ -5,6 +5,7 @@ A candidate's key is ``name/lease id``, and the one that was created first holds
 
 from __future__ import annotations
 
+import logging
 import math
 import warnings
 from collections.abc import Iterable
@@ -45,6 +46,7 @@ class Predecessor:
 def warn_still_held(key: bytes) -> None:
     """A program has dropped the only object that could release a lock or resign."""
     text = f"{key!r} was never released: it stays held until the program ends"
+    logging.getLogger("kvclient").warning("%s", text)  # Python hides a ResourceWarning by default
     warnings.warn(text, ResourceWarning, stacklevel=3)
 
 

@@ -20,7 +20,7 @@ class TaskTurn:
         loop = asyncio.get_running_loop()
         if self._loop is not loop:  # who holds it in another one cannot go on
             self._loop, self._lock, self._holder = loop, asyncio.Lock(), None
-        if self.is_own or (asker is not None and self._has(asker)):
+        if self.is_own or (asker is not None and self.is_held_by(asker)):
             return
         await self._lock.acquire()
         self.hand_to(asyncio.current_task())
@@ -29,13 +29,13 @@ class TaskTurn:
         """Who takes it has it for this task."""
         self._holder = None if task is None else ref(task)
 
-    def _has(self, task: asyncio.Task[Any] | None) -> bool:
+    def is_held_by(self, task: asyncio.Task[Any] | None) -> bool:
         return self._holder is not None and self._holder() is task
 
     @property
     def is_own(self) -> bool:
         """Whether this task has it."""
-        return self._has(asyncio.current_task())
+        return self.is_held_by(asyncio.current_task())
 
     def end(self) -> None:
         """Let the next one take it."""

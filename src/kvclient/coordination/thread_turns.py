@@ -13,6 +13,8 @@ _Mark = tuple[int, int, object]
 """Process, thread, and which time."""
 _held: ContextVar[WeakKeyDictionary[ThreadTurn, _Mark]] = ContextVar("kvclient_turns_held")
 """What the present context has taken, and when. A copy of the context has it, too; see ``take``."""
+_failed: ContextVar[WeakKeyDictionary[FailedAttempts, int]] = ContextVar("kvclient_failed")
+"""The thread that made the attempt, because a copy of the context may run in another one."""
 
 
 class ThreadTurn:
@@ -80,3 +82,22 @@ class ThreadTurn:
         """End it, unless somebody else has it."""
         if self.is_own:
             self.end()
+
+
+class FailedAttempts:
+    """Remembers, for each caller, whether its last attempt to take a lock failed."""
+
+    def add(self) -> None:
+        failed = WeakKeyDictionary(_failed.get(None) or {})
+        failed[self] = threading.get_ident()
+        _failed.set(failed)
+
+    def pop(self) -> bool:
+        """Forget this caller's failed attempt; return whether it had one."""
+        failed = _failed.get(None)
+        if failed is None or failed.get(self) != threading.get_ident():
+            return False
+        failed = WeakKeyDictionary(failed)
+        del failed[self]
+        _failed.set(failed)
+        return True

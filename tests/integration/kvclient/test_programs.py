@@ -17,6 +17,7 @@ import pytest
 from kvclient import (
     AsyncClient,
     AsyncElection,
+    AsyncKeptLease,
     AsyncLock,
     Client,
     Election,
@@ -88,7 +89,7 @@ def test_create_keys_unless_one_exists(client: Client, url: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["lock", "election"])
-def test_take_a_lock_without_keeping_its_object(client: Client, kind: str) -> None:
+def test_take_a_lock_without_keeping_its_object(client: Client, kind: str, caplog) -> None:
     def take() -> bool:
         if kind == "lock":
             return Lock(client, "job", ttl_s=4).acquire()
@@ -96,6 +97,7 @@ def test_take_a_lock_without_keeping_its_object(client: Client, kind: str) -> No
 
     with pytest.warns(ResourceWarning, match="never released"):
         assert take()
+    assert "was never released" in caplog.text
     wait_for_renewal(client)
     assert not Lock(client, "job").acquire(timeout_s=0)
 
@@ -206,6 +208,73 @@ def test_stop_a_task_that_waits_for_a_lock(client: Client, url: str) -> None:
 
     asyncio.run(main())
     assert not client.get_prefix("job/")
+
+
+@pytest.mark.parametrize("other_thread", ["waits", "holds"])
+def test_release_in_finally_after_a_timeout(client: Client, other_thread: str) -> None:
+    with ThreadPoolExecutor(1) as pool, closing(Lock(client, "job")) as lock:
+        with Lock(client, "job") as holder:
+            waiting = pool.submit(lock.acquire)
+            wait_for_waiter(client)
+            try:
+                assert not lock.acquire(timeout_s=0.05)
+                if other_thread == "holds":
+                    holder.release()
+                    waiting.result()
+            finally:
+                lock.release()
+        assert waiting.result()
+        assert lock.guarded_txn([put("done", "1")])
+        lock.release()  # the failed attempt absorbed only one
+        assert not client.get_prefix("job/")
+
+
+def test_retry_a_lock_and_release_it_from_a_pool(client: Client) -> None:
+    with ThreadPoolExecutor(1) as pool, closing(Lock(client, "job")) as lock:
+        with Lock(client, "job"):
+            assert not lock.acquire(timeout_s=0)
+        assert lock.acquire()
+        lock.release()
+        assert pool.submit(lock.acquire).result()
+        lock.release()
+        assert not client.get_prefix("job/")
+
+
+@pytest.mark.parametrize("timeout_s", [0, 0.05])
+def test_release_in_finally_after_wait_for(client: Client, url: str, timeout_s: float) -> None:
+    async def give_up(lock: AsyncLock) -> None:
+        try:
+            await asyncio.wait_for(lock.acquire(), timeout_s)
+        finally:
+            await asyncio.shield(lock.release())
+
+    async def main() -> None:
+        async with AsyncClient(url, timeout_s=PATIENT_S) as other:
+            lock = AsyncLock(other, "job")
+            async with AsyncLock(other, "job"):
+                waiting = asyncio.create_task(lock.acquire())
+                await asyncio.to_thread(wait_for_waiter, client)
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.create_task(give_up(lock))
+            assert await waiting
+            assert await lock.guarded_txn([put("done", "1")])
+            await lock.release()
+
+    asyncio.run(main())
+    assert not client.get_prefix("job/")
+
+
+def test_keep_a_lease_beyond_the_block_of_its_client(client: Client, url: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(url, timeout_s=PATIENT_S) as other:
+            lease = await AsyncKeptLease.start(other, 4)
+            await other.put("service", "up", lease=lease.lease_id)
+        await asyncio.to_thread(wait_for_renewal, client)
+        async with other:
+            await lease.close()
+
+    asyncio.run(main())
+    assert client.get("service") is None
 
 
 def test_pass_settings_as_a_configuration_file_has_them(url: str) -> None:
