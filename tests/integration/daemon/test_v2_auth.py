@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -85,6 +86,16 @@ def test_a_wait_ends_with_its_right(cluster: Cluster) -> None:
     waiting.join(5)
     assert got == [(200, b"")]
     assert ask(url, "GET", "/v2/keys/open/x?wait=true")[0] == 401
+
+
+@pytest.mark.parametrize("path", ["/v2/keys/app/x", "/v2/auth/users"])
+def test_a_refusal_names_the_cluster(cluster: Cluster, path: str) -> None:
+    with closing(http.client.HTTPConnection(urlsplit(cluster.endpoints[0]).netloc)) as connection:
+        connection.request("GET", path)
+        answer = connection.getresponse()
+    with cluster.client() as client:
+        cluster_id = f"{client.status().cluster_id:x}"
+    assert (answer.status, answer.headers["X-Etcd-Cluster-Id"]) == (401, cluster_id)
 
 
 def test_changes_reach_writes_on_any_member_at_once(cluster: Cluster) -> None:

@@ -171,7 +171,7 @@ def refuse(
 
     def answer() -> None:
         is_key = bool(request.checked_at[1]) and request.path.startswith("/v2/keys")
-        reply.respond(401, (JSON,), _KEY_DENIED if is_key else _DENIED)
+        deny(host, reply, _KEY_DENIED if is_key else _DENIED)
 
     def look_again() -> None:
         # A login changes no revision. A password is slow to check, and the same as before.
@@ -235,6 +235,6 @@ def _admit(
         refuse(host, request, reply, proceed)
 
 
-def deny(reply: HttpReply) -> None:
+def deny(host: Host, reply: HttpReply, body: bytes = _DENIED) -> None:
     """Answer as etcd's v2 does."""
-    reply.respond(401, (JSON,), _DENIED)
+    reply.respond(401, (JSON, (b"X-Etcd-Cluster-Id", b"%x" % host.cluster_id)), body)

@@ -164,7 +164,7 @@ def _applied(host: Host, request: HttpRequest, reply: HttpReply, result: object)
     elif result in (AUTH_OLD_REVISION, USER_EMPTY):  # rights changed, nothing was done: retry
         admit(host, request, reply, lambda: handle(host, request, reply))
     elif isinstance(result, ApiError):
-        deny(reply)
+        deny(host, reply)
     else:
         assert isinstance(result, tuple)
         _respond(host, reply, *result)

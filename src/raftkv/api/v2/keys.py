@@ -418,7 +418,7 @@ class _WriteWaiter:
             request, reply = self._request, self._reply
             v2_access.admit(self._host, request, reply, lambda: handle(self._host, request, reply))
         elif isinstance(result, ApiError):
-            v2_access.deny(self._reply)
+            v2_access.deny(self._host, self._reply)
         else:
             raise TypeError(f"result {result!r} of a v2 write")
 
