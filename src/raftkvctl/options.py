@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from etcdwire.data_classes import frozen
 from etcdwire.release import FULL_VERSION
+from etcdwire.texts.saved_text import strip_line
 from kvclient import Client, ClientTLS, Unavailable
 from kvclient.connections.endpoints import has_scheme, split_endpoints
 from raftkv.api.versions import API_VERSION
@@ -238,7 +239,7 @@ def _ask_password() -> str:
             line = ""
     if not line:
         raise UsageError("a user needs a password: type it, or set ETCDCTL_USER to NAME:PASSWORD")
-    return line.rstrip("\n")
+    return strip_line(line)
 
 
 def connect(options: Options, endpoint: str | None = None) -> Client:

@@ -40,3 +40,8 @@ def decode_text(data: bytes) -> str:
             f"line {line} holds the byte 0x{data[error.start]:02x}, which is not {encoding.upper()}: "
             "save the file as UTF-8"
         ) from None
+
+
+def strip_line(line: str) -> str:
+    """Remove the byte order mark and the line ending that an editor adds to a line."""
+    return line.removeprefix("\ufeff").rstrip("\r\n")

@@ -14,6 +14,7 @@ from etcdwire.changes.rows import Row
 from etcdwire.messages_auth import AuthStatusResponse, Nothing
 from etcdwire.own_services.standby import StandbyStatusResponse, is_stop_mark
 from etcdwire.protobuf import Message, decode, encode
+from etcdwire.texts.saved_text import decode_text
 from kvclient import (
     Client,
     ClientTLS,
@@ -79,8 +80,8 @@ def _read_through_quorum(call: _Call) -> m.ResponseHeader:
 def _read_password(file: str) -> str:
     """Read it at each login. Any call may log in, so a failure is a ``KvClientError``."""
     try:
-        return Path(file).read_text().rstrip("\n") if file else ""
-    except (OSError, UnicodeError) as error:
+        return decode_text(Path(file).read_bytes()).rstrip("\r\n") if file else ""
+    except (OSError, ValueError) as error:  # the latter's text would show a byte of the password
         reason = error.strerror if isinstance(error, OSError) else "it is no text"
         raise KvClientError(f"cannot read {file}: {reason}") from None
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from etcdwire import messages_auth as m
 from etcdwire.messages_auth import PermissionType
 from etcdwire.protobuf import Message
+from etcdwire.texts.saved_text import strip_line
 from kvclient import RequestError, prefix_end
 from raftkvctl import printing
 from raftkvctl.grammar import Commands
@@ -111,7 +112,7 @@ def _add_interactive(command: argparse.ArgumentParser) -> None:
 
 def _new_password(arguments: argparse.Namespace, name: str) -> str:
     if arguments.interactive.lower() in ("false", "0", "f") or not sys.stdin.isatty():
-        return sys.stdin.readline().rstrip("\n")
+        return strip_line(sys.stdin.readline())
     first = getpass.getpass(f"Password of {name}: ")
     if getpass.getpass(f"Type password of {name} again for confirmation: ") != first:
         raise UsageError("given passwords are different")

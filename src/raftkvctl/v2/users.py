@@ -8,6 +8,7 @@ import posixpath
 import sys
 from typing import Any
 
+from etcdwire.texts.saved_text import strip_line
 from raftkvctl.grammar import Commands
 from raftkvctl.options import Options
 from raftkvctl.v2.errors import V2CommandError
@@ -101,7 +102,7 @@ def _name(arguments: argparse.Namespace, what: str) -> str:
 def _new_password() -> str:
     if sys.stdin.isatty():
         return getpass.getpass("New password: ")
-    return sys.stdin.readline().rstrip("\n")
+    return strip_line(sys.stdin.readline())
 
 
 def _exists(options: Options, path: str) -> bool:

@@ -6,11 +6,13 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from etcdwire.messages import WatchRequest
 from etcdwire.protobuf import decode
 from kvclient import Unavailable
 from raftkv.replication.settings import FollowSettings
-from raftkv.replication.source import Source
+from raftkv.replication.source import Source, _read_password
 
 
 class Compacted(Source):
@@ -50,3 +52,11 @@ def test_no_attempt_after_a_hang_uses_a_connection_from_before() -> None:
     source.client = SimpleNamespace(**{name: partial(done.append, name) for name in names})
     source.recover(Unavailable("no answer"))
     assert done.index("close") < done.index("log_in_again")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("ending", ["", "\n", "\r\n"])
+def test_a_password_file_is_read_as_editors_save_it(tmp_path, encoding, ending):
+    file = tmp_path / "password"
+    file.write_bytes(f"sésame {ending}".encode(encoding))
+    assert _read_password(str(file)) == "sésame "
