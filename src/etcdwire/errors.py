@@ -221,3 +221,9 @@ def find_code(message: str) -> Code:
     if message.startswith(TIMEOUT.message):  # several go on with a possible cause
         return TIMEOUT.code
     return _CODES.get(message, Code.UNKNOWN)
+
+
+def too_large(size_bytes: int, limit_bytes: int) -> ApiError:
+    """Return gRPC's error for a message above its limit."""
+    text = f"grpc: received message larger than max ({size_bytes} vs. {limit_bytes})"
+    return ApiError(Code.RESOURCE_EXHAUSTED, text)

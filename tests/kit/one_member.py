@@ -22,6 +22,7 @@ from raftkv.api.host import AuthChange, FollowingProgress, Limits, Logins, Reche
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import SimpleLogins
 from raftkv.api.measures.counters import Metrics
+from raftkv.api.open_streams import OpenStreams
 from raftkv.api.pages.http import Headers
 from raftkv.api.services import UNARY, Unary, new_method_counters
 from raftkv.api.turns import Turns
@@ -151,6 +152,7 @@ class OneMember:
         self.logins: Logins = cast(Logins, None)
         self.passwords: Any = KnownPasswords(b"key", self.run_in_background)
         self.watch_streams: set[Recheckable] = set()
+        self.open_streams = OpenStreams()
         self.streams_needing_leader: WeakSet[Any] = WeakSet()
         self.audit: AuditSink | None = None
         self.audit_search = None

@@ -17,6 +17,7 @@ RESPONSE_HEADERS: Final = encode_headers(
 )
 MAX_AGE: Final = b"max-age"
 """Metadata of ours for a Range: how many seconds old the answer may be. An etcd ignores it."""
+PREFIX_BYTES: Final = 5
 MESSAGE_BYTES_MAX: Final = (1 << 31) - 1
 """Where nothing else limits a message."""
 TRAILERS_OK: Final = encode_headers(((b"grpc-status", b"0"), (b"grpc-message", b"")))
@@ -34,11 +35,18 @@ class FramingError(ValueError):
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
         self.code = code
+        self.messages: list[bytes] = []
+        """Those that ``MessageReader.feed`` completed before the error."""
 
 
 def frame(message: bytes) -> bytes:
     """Prefix a message: one byte of compression flag, four bytes of length."""
     return b"\x00" + len(message).to_bytes(4, "big") + message
+
+
+def read_length(start: bytes) -> int:
+    """Return the length that a message's prefix declares."""
+    return int.from_bytes(start[1:PREFIX_BYTES], "big")
 
 
 def unframe_one(body: bytes, encoding: bytes = b"", limit_bytes: int = MESSAGE_BYTES_MAX) -> bytes:
@@ -99,9 +107,17 @@ class MessageReader:
         Raises:
             FramingError: longer than the limit, or it cannot be decompressed.
         """
-        buffer = self._buffer
-        buffer += data
+        self._buffer += data
         out: list[bytes] = []
+        try:
+            self._cut(out)
+        except FramingError as error:
+            error.messages = out
+            raise
+        return out
+
+    def _cut(self, out: list[bytes]) -> None:
+        buffer = self._buffer
         at = 0
         while len(buffer) - at >= 5:
             length = int.from_bytes(buffer[at + 1 : at + 5], "big")
@@ -119,7 +135,6 @@ class MessageReader:
             at += 5 + length
         if at:
             del buffer[:at]
-        return out
 
 
 _TIMEOUT_UNITS_S: Final = {

@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from etcdwire.http import frames as f
+from etcdwire.http import grpc
 from etcdwire.http.hpack import Decoder, HeaderBlock, HpackError, TableUpdates, encode_headers
 from etcdwire.http.http2_head import Delivery, Head, is_field, read_head
 
@@ -312,7 +313,7 @@ class ServerSession:
                 return  # too large, and not answered yet: the rest of it is no request
             if stream.ended and not stream.body:
                 if len(payload) > self._handler.body_limit(head):
-                    self._too_large(stream_id, stream, len(payload))
+                    self._too_large(stream_id, stream, payload)
                     return
                 if head.content_length >= 0 and head.content_length != len(payload):
                     self._reset(stream_id, f.PROTOCOL_ERROR)
@@ -322,7 +323,7 @@ class ServerSession:
                 return
             stream.received += len(payload)
             if stream.received > self._handler.body_limit(head):
-                self._too_large(stream_id, stream, stream.received)
+                self._too_large(stream_id, stream, payload)
                 return
             stream.body.append(payload)
             self._renew_window(stream_id, stream, size)
@@ -341,7 +342,12 @@ class ServerSession:
             self.output.append(f.build(f.WINDOW_UPDATE, 0, stream_id, increment))
             stream.unrenewed = 0
 
-    def _too_large(self, stream_id: int, stream: Stream, size: int) -> None:
+    def _too_large(self, stream_id: int, stream: Stream, payload: bytes) -> None:
+        """Report the size that the request declares, or else what has arrived of it."""
+        body = b"".join((*stream.body, payload))
+        size = max(len(body), stream.head.content_length)
+        if stream.head.headers.get(b"content-type", b"").startswith(b"application/grpc"):
+            size = max(grpc.read_length(body), size - grpc.PREFIX_BYTES)
         stream.body.clear()
         stream.delivered = True
         self._handler.on_too_large(stream_id, stream.head, size)

@@ -11,6 +11,7 @@ import base64
 import binascii
 import json
 import re
+from collections.abc import Sequence
 from typing import Any, Final, TypeVar
 
 from etcdwire.protobuf import ENUMS, REQUEST_FIELDS_MAX, TYPES, Field, Kind, Message
@@ -27,6 +28,18 @@ _LIMITS = {
 
 class JsonError(ValueError):
     """This JSON is not the message; the text says where."""
+
+    documents: Sequence[bytes] = ()
+    """Those that ``DocumentSplitter.feed`` completed before the error."""
+
+
+class DocumentTooLargeError(JsonError):
+    """A document that is still incomplete exceeds the limit."""
+
+    def __init__(self, size_bytes: int, limit_bytes: int) -> None:
+        super().__init__(f"a document of more than {limit_bytes} bytes")
+        self.size_bytes = size_bytes
+        self.limit_bytes = limit_bytes
 
 
 def to_camel(name: str) -> str:
@@ -235,9 +248,17 @@ class DocumentSplitter:
         Raises:
             JsonError: one is longer than the limit, or what stands there is no object.
         """
-        buffer = self._buffer
-        buffer += data
+        self._buffer += data
         found: list[bytes] = []
+        try:
+            self._cut(found)
+        except JsonError as error:
+            error.documents = found
+            raise
+        return found
+
+    def _cut(self, found: list[bytes]) -> None:
+        buffer = self._buffer
         start = 0
         while True:
             match = (_IN_STRING if self._is_in_string else _OUTSIDE).search(buffer, self._at)
@@ -270,8 +291,7 @@ class DocumentSplitter:
         if not self._depth and buffer.strip():
             raise JsonError(f"invalid character {chr(buffer.strip()[0])!r} in the request")
         if len(buffer) > self._limit:
-            raise JsonError(f"a document of more than {self._limit} bytes")
-        return found
+            raise DocumentTooLargeError(len(buffer), self._limit)
 
     @property
     def is_between(self) -> bool:

@@ -155,6 +155,10 @@ class StreamHandler:
     def half_close(self) -> None:
         """The client will send no more, but still listens."""
 
+    def defer_error(self, error: ApiError) -> bool:  # noqa: ARG002
+        """Take on ending the call with this error after the responses that are due; False if none are."""
+        return False
+
     def close(self) -> None:
         """The call has ended."""
 

@@ -3,6 +3,9 @@
 A transport decodes a request, finds its method in ``services`` and passes it here. The dispatcher
 counts and audits the call, checks for a leader, authorizes the caller and runs the handler. It turns
 every exception into the call's error.
+
+A call ends alike on every transport: at its deadline, at a shutdown, when a message is too large, and
+when a malformed message follows valid ones, which are served first.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from etcdwire.errors import NO_LEADER, ApiError, Code, internal_error
+from etcdwire.errors import NO_LEADER, STOPPED, ApiError, Code, internal_error
 from etcdwire.protobuf import DecodeError
 from raftkv.api.access import GuardedCall, Level, Method, admit, caller_of
 from raftkv.api.audit.calls import audit, audit_messages, sender_of
@@ -26,6 +29,7 @@ from raftkv.api.services import TXN_PATH, Streamed, Unary
 from raftkv.values import NO_MEMBER
 
 _LOG: Final = logging.getLogger("raftkv.api")
+DEADLINE_EXCEEDED: Final = ApiError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 
 Metadata = dict[bytes, bytes]
 """gRPC metadata or HTTP headers, with lower-case names."""
@@ -41,12 +45,6 @@ class Client(Protocol):
     @property
     def remote(self) -> str:
         """The client's address."""
-
-
-def too_large(size_bytes: int, limit_bytes: int) -> ApiError:
-    """Return gRPC's error for a message above its limit."""
-    text = f"grpc: received message larger than max ({size_bytes} vs. {limit_bytes})"
-    return ApiError(Code.RESOURCE_EXHAUSTED, text)
 
 
 def _requires_leader(metadata: Metadata) -> bool:
@@ -111,6 +109,10 @@ class Dispatcher:
         """Start a streaming call; None if it has ended already."""
         host = self._host
         host.turns.client = self._client_id
+        if host.open_streams.is_stopped:
+            stream.finish(STOPPED)
+            return None
+        host.open_streams.add(stream)
         if _requires_leader(metadata):
             if host.leader_id == NO_MEMBER:
                 stream.finish(NO_LEADER)
@@ -122,7 +124,8 @@ class Dispatcher:
         except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
             stream.finish(_to_api_error(error, method.path))
             return None
-        handle, level = partial(_handle, handler, stream, method.path), method.level
+        requests = _Requests(handler, stream, method.path)
+        handle, level = requests.handle, method.level
 
         def authorize(level: Level, message: bytes) -> None:
             admit(host, caller, level, partial(handle, message), stream.finish)
@@ -130,7 +133,7 @@ class Dispatcher:
         receive: Callable[[bytes], None] = handle if level is None else partial(authorize, level)
         if host.audit is not None:
             receive = audit_messages(host, receive, method.path, self.find_sender(metadata))
-        return OpenCall(receive, handler)
+        return OpenCall(receive, requests)
 
     def find_sender(self, metadata: Metadata) -> Sender:
         """Return whom the audit log names; cached while calls carry the same metadata."""
@@ -144,21 +147,46 @@ class Dispatcher:
 class OpenCall:
     """The receiving half of a streaming call; see ``StreamHandler``."""
 
-    __slots__ = ("close", "half_close", "receive")
+    __slots__ = ("close", "half_close", "receive", "refuse")
 
-    def __init__(self, receive: Callable[[bytes], None], handler: StreamHandler) -> None:
+    def __init__(self, receive: Callable[[bytes], None], requests: _Requests) -> None:
         self.receive = receive
-        self.half_close = handler.half_close
-        self.close = handler.close
+        self.refuse = requests.refuse
+        self.half_close = requests.half_close
+        self.close = requests.handler.close
 
 
-def _handle(handler: StreamHandler, stream: OutStream, path: bytes, message: bytes) -> None:
-    if not stream.is_open:  # the client left while its token was checked
-        return
-    try:
-        handler.receive(message)
-    except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
-        stream.finish(_to_api_error(error, path))
+class _Requests:
+    """Passes a stream's requests to its handler, up to the first that is refused."""
+
+    __slots__ = ("_is_refused", "_path", "_stream", "handler")
+
+    def __init__(self, handler: StreamHandler, stream: OutStream, path: bytes) -> None:
+        self.handler = handler
+        self._stream = stream
+        self._path = path
+        self._is_refused = False
+
+    def handle(self, message: bytes) -> None:
+        if self._is_refused or not self._stream.is_open:  # the client may leave during its login
+            return
+        try:
+            self.handler.receive(message)
+        except DecodeError as error:
+            self.refuse(undecodable(error))
+        except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
+            self._stream.finish(_to_api_error(error, self._path))
+
+    def refuse(self, error: ApiError) -> None:
+        """A request is malformed or too large: end the call once the earlier ones are answered."""
+        if not self._is_refused:
+            self._is_refused = True
+            if not self.handler.defer_error(error):
+                self._stream.finish(error)
+
+    def half_close(self) -> None:
+        if not self._is_refused:
+            self.handler.half_close()
 
 
 def may_batch(host: Host, path: bytes) -> bool:

@@ -6,19 +6,37 @@ import json
 import re
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from http.client import responses
 from typing import Any, Final
+from weakref import ref
 
 from etcdwire import messages as m
-from etcdwire.errors import HTTP_STATUS, ApiError, Code
+from etcdwire.errors import HTTP_STATUS, ApiError, Code, too_large
+from etcdwire.http.grpc import parse_timeout
 from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from etcdwire.protobuf import Message, decode, encode
-from etcdwire.texts.json_v3 import DocumentSplitter, JsonError, dumps, loads, to_json
+from etcdwire.texts.json_v3 import (
+    DocumentSplitter,
+    DocumentTooLargeError,
+    JsonError,
+    dumps,
+    loads,
+    to_json,
+)
 from raftkv.api.calls import BodyWriter, GatheredBody, LongCall
-from raftkv.api.dispatch import Dispatcher, OpenCall, too_large
-from raftkv.api.host import Host
+from raftkv.api.dispatch import DEADLINE_EXCEEDED, Dispatcher, OpenCall
+from raftkv.api.host import Host, Timer
 from raftkv.api.measures.counters import Outcome
-from raftkv.api.pages.http import JSON, AcceptSocket, HttpReply, HttpRequest, method_not_allowed
+from raftkv.api.pages.http import (
+    JSON,
+    AcceptSocket,
+    HttpReply,
+    HttpRequest,
+    find_body_limit,
+    method_not_allowed,
+    respond_error,
+)
 from raftkv.api.services import BY_GATEWAY, Streamed
 
 _TOKEN_COOKIE: Final = re.compile(rb"(?:^|;) *token=([^; ]+)")
@@ -38,12 +56,30 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
         _serve_stream(host, dispatcher, method, request, reply)
         return
     try:
+        timeout_s = _read_timeout(request)
         message = _to_protobuf(host, method.request, request.body)
     except ApiError as error:
         _JsonCall(reply, method.response, dispatcher.count(method.path)).fail(error)
         return
     call = _JsonCall(reply, method.response, dispatcher.count(method.path, len(message)))
+    if timeout_s is not None:
+        call.set_deadline(host, timeout_s)
     dispatcher.call(method, request.headers, call, message)
+
+
+def _read_timeout(request: HttpRequest) -> float | None:
+    """Return the seconds in ``Grpc-Timeout``.
+
+    Raises:
+        ApiError: the header is malformed.
+    """
+    text = request.headers.get(b"grpc-timeout")
+    if not text:
+        return None
+    timeout_s = parse_timeout(text)
+    if timeout_s is None:
+        raise ApiError(Code.INVALID_ARGUMENT, f"invalid grpc-timeout: {text.decode('latin-1')}")
+    return timeout_s or None  # as in etcd, 0 is no deadline
 
 
 def _to_protobuf(host: Host, kind: type[Message], document: bytes) -> bytes:
@@ -94,12 +130,6 @@ def _nothing() -> None:
     """It does not matter any more that the caller went away."""
 
 
-def _respond_error(reply: HttpReply, error: ApiError) -> None:
-    """Answer as newer etcd does, with the field ``error`` that clients of etcd 3.4 read."""
-    body = {"error": error.message, "message": error.message, "code": int(error.code)}
-    reply.respond(HTTP_STATUS[error.code], (JSON,), _compact(body))
-
-
 class _Counted:
     """A call that reports its end once.
 
@@ -107,16 +137,27 @@ class _Counted:
     response therefore counts as cancelled.
     """
 
-    __slots__ = ("_is_counted", "outcome")
+    __slots__ = ("__weakref__", "_is_counted", "_timer", "outcome")
 
     def __init__(self, outcome: Outcome) -> None:
         self.outcome = outcome
         self._is_counted = False
+        self._timer: Timer | None = None
+
+    def set_deadline(self, host: Host, timeout_s: float) -> None:
+        """The timer does not keep the call alive after its client has left."""
+        self._timer = host.call_later(timeout_s, partial(_expire, ref(self)))
+
+    def expire(self) -> None:
+        """End the call at its deadline."""
+        raise NotImplementedError
 
     def count_end(self, code: Code = Code.OK) -> None:
         if self._is_counted:
             return
         self._is_counted = True
+        if self._timer is not None:
+            self._timer.cancel()
         if code is Code.OK:
             self.outcome.succeed()
         else:
@@ -126,10 +167,16 @@ class _Counted:
         self.count_end(Code.CANCELLED)
 
 
+def _expire(find_call: Callable[[], _Counted | None]) -> None:
+    call = find_call()
+    if call is not None:
+        call.expire()
+
+
 class _JsonCall(_Counted):
     """A unary call whose answer is JSON."""
 
-    __slots__ = ("_is_waiting", "_reply", "_response")
+    __slots__ = ("_give_up", "_has_begun", "_is_waiting", "_reply", "_response")
     identity: Final = None
 
     def __init__(self, reply: HttpReply, response: type[Message], outcome: Outcome) -> None:
@@ -137,6 +184,27 @@ class _JsonCall(_Counted):
         self._reply = reply
         self._response = response
         self._is_waiting = False
+        self._has_begun = False
+        self._give_up: Callable[[], None] | None = None
+        """Tells the handler of a call with a deadline that nobody waits any more."""
+
+    def expire(self) -> None:
+        give_up, self._give_up = self._give_up, None
+        if self._has_begun:
+            self.count_end(Code.DEADLINE_EXCEEDED)
+            self._reply.abort()
+        else:
+            self.fail(DEADLINE_EXCEEDED)
+        if give_up is not None:
+            give_up()
+
+    def count_end(self, code: Code = Code.OK) -> None:
+        self._give_up = None  # it refers to this call (ADR 17)
+        super().count_end(code)
+
+    def _leave(self, callback: Callable[[], None]) -> None:
+        self._give_up = None
+        callback()
 
     def on_close(self, callback: Callable[[], None] | None) -> None:
         """See ``calls.Call``.
@@ -146,29 +214,38 @@ class _JsonCall(_Counted):
         """
         if callback is not None and not self._reply.is_open:
             callback()
-        elif callback is not None and not isinstance(callback, LongCall):
+            return
+        if self._timer is not None:
+            self._give_up = callback
+        if callback is not None and not isinstance(callback, LongCall):
             self._is_waiting = True
-            self._reply.on_close(callback)
+            self._reply.on_close(partial(self._leave, callback))
         elif self._is_waiting:
             self._reply.on_close(_nothing)
 
-    def begin(self, length: int) -> BodyWriter:
+    def begin(self, length: int) -> BodyWriter | None:
         """See ``Call``."""
+        if self._is_counted:  # its deadline has passed
+            return None
         if self._response is not m.RangeResponse:
             return GatheredBody(self)
         self.outcome.totals.sent_bytes += length
+        self._has_begun = True
         return _JsonRange(self._reply, self.count_end)
 
     def ok(self, body: bytes) -> None:
         """Answer with the message as JSON."""
+        if self._is_counted:
+            return
         self.outcome.totals.sent_bytes += len(body)
         self.count_end()
         self._reply.respond(200, (JSON,), dumps(decode(self._response, body)))
 
     def fail(self, error: ApiError) -> None:
         """Answer with the error as JSON."""
-        self.count_end(error.code)
-        _respond_error(self._reply, error)
+        if not self._is_counted:
+            self.count_end(error.code)
+            respond_error(self._reply, error)
 
 
 class _JsonRange:
@@ -233,6 +310,8 @@ class _JsonStream(_Counted):
         self._response = response
         self.pending_bytes = reply.pending_bytes
         self._has_started = False
+        self.refusal: ApiError | None = None
+        """Why a request is malformed. If that is the first answer, it has the form of a unary one."""
 
     @property
     def is_open(self) -> bool:
@@ -261,19 +340,17 @@ class _JsonStream(_Counted):
         if not self.is_open:
             return
         self.count_end(Code.OK if error is None else error.code)
+        if error is not None and error is self.refusal and not self._has_started:
+            respond_error(self._reply, error)
+            return
         if error is not None:
             self._send_line(HTTP_STATUS[error.code], _stream_error_body(error))
         elif not self._has_started:
             self._reply.start(200, (JSON,))
         self._reply.finish()
 
-    def refuse(self, error: ApiError) -> None:
-        """End the answer because a request is malformed."""
-        if self._has_started or not self.is_open:
-            self.finish(error)
-        else:
-            self.count_end(error.code)
-            _respond_error(self._reply, error)
+    def expire(self) -> None:
+        self.finish(DEADLINE_EXCEEDED)
 
     def _send_line(self, status: int, document: dict[str, Any]) -> None:
         if not self._has_started:
@@ -299,6 +376,14 @@ def _serve_stream(
 ) -> None:
     """Pass on each JSON document of the body when it is whole."""
     stream = _JsonStream(reply, method.response, dispatcher.count(method.path))
+    try:
+        timeout_s = _read_timeout(request)
+    except ApiError as error:
+        stream.refusal = error
+        stream.finish(error)
+        return
+    if timeout_s is not None:
+        stream.set_deadline(host, timeout_s)
     call = dispatcher.open(method, request.headers, stream)
     if call is None:
         return
@@ -322,18 +407,29 @@ class _Documents:
         self._kind = method.request
         self._stream = stream
         self._call = call
-        self._splitter = DocumentSplitter(host.limits.max_request_bytes)
+        self._splitter = DocumentSplitter(find_body_limit(host.limits.max_request_bytes, "/v3"))
 
     def take(self, piece: bytes) -> None:
-        if not self._stream.is_open:
+        if not self._is_reading:
             return
         try:
             for document in self._splitter.feed(piece):
                 self.pass_on(document)
         except JsonError as error:
-            self._refuse(ApiError(Code.INVALID_ARGUMENT, str(error)))
+            for document in error.documents:
+                self.pass_on(document)
+            if isinstance(error, DocumentTooLargeError):
+                self._refuse(too_large(error.size_bytes, error.limit_bytes))
+            else:
+                self._refuse(ApiError(Code.INVALID_ARGUMENT, str(error)))
+
+    @property
+    def _is_reading(self) -> bool:
+        return self._stream.is_open and self._stream.refusal is None
 
     def pass_on(self, document: bytes) -> None:
+        if not self._is_reading:
+            return
         try:
             message = _to_protobuf(self._host, self._kind, document)
         except ApiError as error:
@@ -351,5 +447,8 @@ class _Documents:
             self._refuse(ApiError(Code.INVALID_ARGUMENT, "unexpected EOF"))
 
     def _refuse(self, error: ApiError) -> None:
-        self._call.close()
-        self._stream.refuse(error)
+        if self._is_reading:
+            self._stream.refusal = error
+            self._call.refuse(error)
+            if not self._stream.is_open:
+                self._call.close()

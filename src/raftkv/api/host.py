@@ -18,6 +18,7 @@ from raftkv.api.catch_ups import CatchUps
 from raftkv.api.freshness import Freshness
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.measures.counters import Metrics
+from raftkv.api.open_streams import OpenStreams
 from raftkv.api.turns import Turns
 from raftkv.api.waiters import ReadyWaiter, ResultWaiter
 from raftkv.replica.leases import LeaseAsks
@@ -124,6 +125,12 @@ class AuditFound:
     """How many of its lines may have left out a wanted key."""
 
 
+class Timer(Protocol):
+    """A callback that is scheduled."""
+
+    def cancel(self) -> None: ...
+
+
 class Host(Protocol):
     """The member as its API sees it."""
 
@@ -150,6 +157,7 @@ class Host(Protocol):
     lease_ttl_min_s: int
     watch_streams: set[Recheckable]
     """Open Watch calls: they end when their user loses the right to them."""
+    open_streams: OpenStreams
     streams_needing_leader: WeakSet[Any]
     """Streams whose clients would rather try another member than wait for a leader here."""
     audit: AuditSink | None
@@ -274,7 +282,7 @@ class Host(Protocol):
             UnavailableError: too much of it is waiting already.
         """
 
-    def call_later(self, delay_s: float, callback: Callable[[], None], /) -> object:
+    def call_later(self, delay_s: float, callback: Callable[[], None], /) -> Timer:
         """Run something later on the loop."""
 
 

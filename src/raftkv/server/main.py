@@ -363,6 +363,7 @@ class _Daemon:
             self._drain()
 
     def _drain(self) -> None:
+        self._member.open_streams.stop()
         for group in self._groups:
             group.drain()
         if self._workers is not None:

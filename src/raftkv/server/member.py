@@ -23,6 +23,7 @@ from raftkv.api.freshness import Freshness
 from raftkv.api.host import Limits, Logins, Recheckable
 from raftkv.api.known_passwords import KnownPasswords
 from raftkv.api.logins import JwtLogins, SimpleLogins
+from raftkv.api.open_streams import OpenStreams
 from raftkv.api.turns import Turns
 from raftkv.api.waiters import OwnWaiter
 from raftkv.auth.tokens import SimpleTokens
@@ -81,6 +82,7 @@ class LocalMember:
         self.bcrypt_cost = config.bcrypt_cost
         self.lease_ttl_min_s = config.lease_ttl_min_s
         self.watch_streams: set[Recheckable] = set()
+        self.open_streams = OpenStreams()
         self.streams_needing_leader: WeakSet[OutStream] = WeakSet()
         self.audit: AuditSink | None = None
         self.audit_search: host.AuditSearch | None = None

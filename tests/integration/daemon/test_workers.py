@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvclient import Client, ClientTLS, KvClientError
-from raftkv.server.protocols.http1 import find_body_limit
+from raftkv.api.pages.http import find_body_limit
 from tests.kit import servers
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, is_running

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import unquote_to_bytes
 
 from etcdwire.data_classes import changeable
+from etcdwire.errors import HTTP_STATUS, ApiError
+from etcdwire.limits import GRPC_OVERHEAD_BYTES
 
 if TYPE_CHECKING:
     from raftkv.api.calls import Identity
@@ -92,6 +95,18 @@ def streams_body(method: str, path: str) -> bool:
     return method == "POST" and path in STREAMED_PATHS
 
 
+def find_body_limit(max_request_bytes: int, target: str) -> int:
+    """The longest request body.
+
+    The JSON gateway takes every message that gRPC takes, so that both refuse alike. Base64 needs
+    four characters for three bytes, and some encoders escape each slash.
+    """
+    message_bytes = max_request_bytes + GRPC_OVERHEAD_BYTES
+    if target.startswith("/v3"):
+        return message_bytes * 8 // 3 + (4 << 10)
+    return max(message_bytes, max_request_bytes * 4 // 3 + (4 << 10))
+
+
 class HttpReply(Protocol):
     """How to answer one request: whole, or in pieces."""
 
@@ -119,6 +134,16 @@ class HttpReply(Protocol):
     @property
     def is_open(self) -> bool:
         """Whether the client is still there."""
+
+
+def format_error(error: ApiError) -> bytes:
+    """Return the JSON gateway's error document. Clients of etcd 3.4 read the field ``error``."""
+    body = {"error": error.message, "message": error.message, "code": int(error.code)}
+    return json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def respond_error(reply: HttpReply, error: ApiError) -> None:
+    reply.respond(HTTP_STATUS[error.code], (JSON,), format_error(error))
 
 
 def not_found(reply: HttpReply) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 
 from etcdwire import errors
 from etcdwire import messages as m
+from etcdwire.errors import ApiError
 from etcdwire.hot import encode_field
 from etcdwire.protobuf import decode_request, encode, encode_varint
 from raftkv.api.access import Caller, Level, admit, note_deleted
@@ -75,6 +76,7 @@ class KeepAliveStream(StreamHandler):
         self._caller = caller
         self._open_count = 0
         self._is_half_closed = False
+        self._error: ApiError | None = None
 
     def receive(self, data: bytes) -> None:
         """Renew one lease, if the caller may write all of its keys."""
@@ -115,7 +117,12 @@ class KeepAliveStream(StreamHandler):
         stream.send(body)
         self._open_count -= 1
         if self._is_half_closed and not self._open_count:
-            stream.finish()
+            stream.finish(self._error)
+
+    def defer_error(self, error: ApiError) -> bool:
+        """End the call with an error after the last response."""
+        self._is_half_closed, self._error = True, error
+        return self._open_count > 0
 
     def half_close(self) -> None:
         """End the call with the last response."""

@@ -151,17 +151,20 @@ class StreamedCall:
         self._backlog: deque[bytes] = deque()
         """Messages for the next turns; nothing is read from the client meanwhile."""
         self._has_ended = False
+        self._refusal: ApiError | None = None
+        """Why the bytes after the last message cannot be read."""
         self.is_open = True
         self.call: OpenCall | None = None
         self._has_request = False
 
     def receive(self, data: bytes) -> int:
         """Take a piece of the request; returns how many messages ended in it."""
+        if self._refusal is not None:
+            return 0
         try:
             messages = self._reader.feed(data)
         except grpc.FramingError as error:
-            self.finish(ApiError(error.code, str(error)))
-            return 0
+            messages, self._refusal = error.messages, ApiError(error.code, str(error))
         self._totals.received += len(messages)
         self._totals.received_bytes += sum(map(len, messages))
         codec, backlog = self._codec, self._backlog
@@ -174,6 +177,8 @@ class StreamedCall:
                 self._handle(message)
         if backlog and not had_backlog:
             codec.postpone(self._go_on)
+        if self._refusal is not None:
+            self.end()
         return len(messages)
 
     def _go_on(self) -> None:
@@ -197,6 +202,8 @@ class StreamedCall:
         """The client will send no more; what it has sent is answered first."""
         if self._backlog:
             self._has_ended = True
+        elif self._refusal is not None and self.call is not None:
+            self.call.refuse(self._refusal)
         elif self.takes_one and not self._has_request:
             self.finish(_NO_REQUEST)
         elif self.call is not None:

@@ -13,7 +13,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from etcdwire.errors import internal_error
+from etcdwire.errors import ApiError, internal_error, too_large
 from etcdwire.http.http1 import (
     CHUNKED,
     HEAD_BYTES_MAX,
@@ -25,13 +25,14 @@ from etcdwire.http.http1 import (
     read_head,
 )
 from etcdwire.http.websocket import accept_key
-from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from raftkv.api.pages.http import (
     TEXT,
     Feed,
     Headers,
     HttpReply,
     HttpRequest,
+    find_body_limit,
+    respond_error,
     split_target,
     streams_body,
 )
@@ -51,16 +52,12 @@ _STATUS_LINES: Final = {
 }
 
 
-def find_body_limit(max_request_bytes: int, target: str) -> int:
-    """The longest request body.
+class _CallRefusedError(MessageRefusedError):
+    """A request for the JSON gateway is too large: it gets gRPC's error."""
 
-    The JSON gateway takes every message that gRPC takes, so that both refuse alike. Base64 needs
-    four characters for three bytes, and some encoders escape each slash.
-    """
-    message_bytes = max_request_bytes + GRPC_OVERHEAD_BYTES
-    if target.startswith("/v3"):
-        return message_bytes * 8 // 3 + (4 << 10)
-    return max(message_bytes, max_request_bytes * 4 // 3 + (4 << 10))
+    def __init__(self, reason: ApiError) -> None:
+        super().__init__(413, reason.message)
+        self.reason = reason
 
 
 class Http1Codec:
@@ -298,6 +295,8 @@ class Http1Codec:
         return stop
 
     def _too_large(self, size: int) -> MessageRefusedError:
+        if self._target.startswith("/v3"):
+            return _CallRefusedError(too_large(size, self._body_limit))
         return MessageRefusedError(413, f"{size} bytes, and {self._body_limit} are the most")
 
     def _refuse(self, error: MessageRefusedError) -> None:
@@ -307,6 +306,9 @@ class Http1Codec:
             return
         status = error.status
         self._reply = reply = _Reply(self, keep_alive=False, is_head=False, is_old=False)
+        if isinstance(error, _CallRefusedError):
+            respond_error(reply, error.reason)
+            return
         text = f"{status} {HTTPStatus(status).phrase}: {error}\n"
         reply.respond(status, (TEXT,), text.encode())
 

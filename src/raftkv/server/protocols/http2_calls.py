@@ -12,24 +12,30 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, Protocol
 
-from etcdwire.errors import TIMEOUT, ApiError, Code, internal_error
+from etcdwire.errors import TIMEOUT, ApiError, Code, internal_error, too_large
 from etcdwire.http import frames, grpc
 from etcdwire.http.hpack import encode_headers
 from etcdwire.http.http2_head import Delivery, Head
 from etcdwire.limits import GRPC_OVERHEAD_BYTES
-from raftkv.api.dispatch import Client, Dispatcher, too_large
+from raftkv.api.dispatch import DEADLINE_EXCEEDED, Client, Dispatcher
 from raftkv.api.host import Host
 from raftkv.api.measures.counters import MethodCounter, Outcome
-from raftkv.api.pages.http import TEXT, Feed, HttpRequest, split_target, streams_body
+from raftkv.api.pages.http import (
+    TEXT,
+    Feed,
+    HttpRequest,
+    find_body_limit,
+    respond_error,
+    split_target,
+    streams_body,
+)
 from raftkv.api.services import RANGE_PATH, STREAMED, UNARY_BY_PATH, Streamed, Unary
 from raftkv.api.v3.kv import range_of_age
 from raftkv.server.protocols.deadlines import Deadlines
 from raftkv.server.protocols.grpc_calls import StreamedCall, UnaryCall
-from raftkv.server.protocols.http1 import find_body_limit
 from raftkv.server.protocols.http2_carrier import PlainReply, Session
 from raftkv.server.sockets.connection import Plane
 
-DEADLINE_EXCEEDED: Final = ApiError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 _LOG: Final = logging.getLogger("raftkv.http2")
 _PLAIN: Final = object()
 _UNCOUNTED: Final = MethodCounter(b"unknown/unknown", "unary")
@@ -95,10 +101,8 @@ class Http2Calls:
         self.session.close()
 
     def drain(self) -> None:
-        """Say goodbye; unary calls under way are still answered."""
+        """Say goodbye; unary calls are still answered, and ``OpenStreams`` ends the others."""
         self.session.goaway(frames.NO_ERROR, "server is shutting down")
-        for stream in list(self._streams.values()):
-            stream.finish(ApiError(Code.UNAVAILABLE, "etcdserver: server stopped"))
 
     # --- Handler ----------------------------------------------------------------------------
 
@@ -125,7 +129,7 @@ class Http2Calls:
             return find_body_limit(
                 self._host.limits.max_request_bytes, head.path.decode("latin-1")
             )
-        return self._whole_limit
+        return self._whole_limit + grpc.PREFIX_BYTES
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
         """A whole request: unary gRPC or plain HTTP."""
@@ -194,6 +198,10 @@ class Http2Calls:
 
     def on_too_large(self, stream_id: int, head: Head, size_bytes: int) -> None:
         """A body above the limit."""
+        if head.route is _PLAIN and head.path.startswith(b"/v3"):
+            error = too_large(size_bytes, self.body_limit(head))
+            respond_error(PlainReply(self, stream_id, is_head=False), error)
+            return
         if head.route is _PLAIN:
             self.session.send_whole(stream_id, encode_headers(((b":status", b"413"),)), b"", b"")
             return

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from etcdwire.errors import ApiError, Code
 from etcdwire.http import websocket as ws
-from raftkv.api.pages.http import Feed, Headers
+from raftkv.api.pages.http import Feed, Headers, format_error
 
 
 class Carrier(Protocol):
@@ -110,6 +111,9 @@ class SocketBody:
         try:
             kind, payload, stop = self._reader.read(data, at)
         except ws.SocketError as error:
+            if error.code == ws.TOO_LARGE:
+                refusal = ApiError(Code.RESOURCE_EXHAUSTED, str(error))
+                self._reply.send(format_error(refusal) + b"\n")
             self._reply.end(error.code, str(error))
             return b"", len(data), True
         if kind == ws.PING:

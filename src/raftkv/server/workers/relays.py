@@ -11,11 +11,12 @@ from etcdwire.hot import split_put
 from etcdwire.http import grpc, http2
 from etcdwire.http.grpc import RESPONSE_HEADERS, TRAILERS_OK
 from etcdwire.http.http2_head import Delivery, Head
+from etcdwire.limits import GRPC_OVERHEAD_BYTES
 from etcdwire.usual_txn import read_usual_txn
-from raftkv.api.pages.http import Feed, HttpReply, HttpRequest, streams_body
+from raftkv.api.pages.http import Feed, HttpReply, HttpRequest, find_body_limit, streams_body
 from raftkv.server import limits
 from raftkv.server.protocols.deadlines import Deadlines
-from raftkv.server.protocols.http1 import Http1Codec, find_body_limit
+from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.sockets.connection import Connection
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.link import Link
@@ -173,6 +174,8 @@ class RelayedCalls:
 
     def body_limit(self, head: Head) -> int:
         """JSON is longer than what is in it."""
+        if head.headers.get(b"content-type", b"").startswith(b"application/grpc"):
+            return self._settings.max_request_bytes + GRPC_OVERHEAD_BYTES + grpc.PREFIX_BYTES
         return find_body_limit(self._settings.max_request_bytes, head.path.decode("latin-1"))
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:

@@ -27,12 +27,20 @@ from tests.kit.client_end import ClientEnd
 PUT = UNARY_BY_PATH[b"/etcdserverpb.KV/Put"]
 WATCH = STREAMED[b"/etcdserverpb.Watch/Watch"]
 OBSERVE = STREAMED[b"/v3electionpb.Election/Observe"]
+KEEP_ALIVE = STREAMED[b"/etcdserverpb.Lease/LeaseKeepAlive"]
+LOCK = UNARY_BY_PATH[b"/v3lockpb.Lock/Lock"]
 ROOT = Caller("", "root")
 CASES = [
     pytest.param(method, transport, id=f"{method.path.decode()[1:]}-{transport}")
     for method in (*UNARY, *STREAMED.values())
     for transport in ("grpc", "json")
     if transport == "grpc" or method.gateway
+]
+ENDLESS = [
+    pytest.param(method, transport, id=f"{method.path.decode()[1:]}-{transport}")
+    for method in STREAMED.values()
+    for transport in ("grpc", "json")
+    if method.is_endless and (transport == "grpc" or method.gateway)
 ]
 TRANSPORTS = pytest.mark.parametrize("transport", ["grpc", "json"])
 
@@ -67,6 +75,17 @@ class Member:
         headers = request_headers(b"http", b"x", method.path, pairs)
         return self.send(headers, grpc.frame(encode(request)))
 
+    def send_body(self, method, transport, body, timeout=None):
+        if transport == "grpc":
+            headers = request_headers(b"http", b"x", method.path, ())
+        else:
+            path = f"/v3{method.gateway}".encode()
+            headers = ((b":method", b"POST"), (b":scheme", b"http"), (b":path", path))
+        if timeout is not None:
+            self.host.call_later = self.end.loop.call_later
+            headers += ((b"grpc-timeout", timeout),)
+        return self.send(headers, body)
+
     def call(self, method, transport, request=None, **metadata):
         """Return the call's gRPC code; None while it is open."""
         return code_of(self.open(method, transport, request, **metadata))
@@ -87,6 +106,10 @@ class Member:
     def read_metric(self, name):
         lines = metrics.render(self.host).decode().splitlines()
         return next(int(line.split()[-1]) for line in lines if line.startswith(f"{name} "))
+
+
+def serialize(request, transport):
+    return grpc.frame(encode(request)) if transport == "grpc" else dumps(request)
 
 
 def code_of(stream):
@@ -213,3 +236,77 @@ def test_a_json_stream_error_has_the_fields_that_lua_resty_etcd_reads():
         "http_status": "Service Unavailable",
         "message": "etcdserver: no leader",
     }
+
+
+@pytest.mark.parametrize(("method", "transport"), ENDLESS)
+@pytest.mark.parametrize("end", ["deadline", "shutdown"])
+def test_a_stream_ends_with_the_same_code(method, transport, end):
+    member = Member()
+    request = ml.LeaderRequest(b"e") if method is OBSERVE else method.request()
+    stream = member.send_body(method, transport, serialize(request, transport), b"1S")
+    assert code_of(stream) is None
+    if end == "shutdown":
+        member.host.open_streams.stop()
+    member.end.loop.run(1)
+    code = Code.UNAVAILABLE if end == "shutdown" else Code.DEADLINE_EXCEEDED
+    assert code_of(stream) == code
+    assert member.host.metrics.methods[method.path].failed == {code: 1}
+
+
+@pytest.mark.parametrize(("method", "transport"), ENDLESS)
+def test_no_stream_starts_during_a_shutdown(method, transport):
+    member = Member()
+    member.host.open_streams.stop()
+    assert member.call(method, transport) == Code.UNAVAILABLE
+
+
+@pytest.mark.parametrize(
+    ("transport", "code"), [("grpc", Code.UNAVAILABLE), ("json", Code.DEADLINE_EXCEEDED)]
+)
+def test_a_lock_request_leaves_the_queue_at_its_deadline(transport, code):
+    """Over gRPC the code differs, because etcd's Go client would repeat the call."""
+    member = Member()
+    host = member.host
+    for lease in (1, 2):
+        host.must("LeaseGrant", m.LeaseGrantRequest(60, lease), m.LeaseGrantResponse)
+    assert member.call(LOCK, transport, ml.LockRequest(b"l", 1)) == Code.OK
+    stream = member.send_body(
+        LOCK, transport, serialize(ml.LockRequest(b"l", 2), transport), b"1S"
+    )
+    member.end.loop.run(0.8)
+    assert code_of(stream) is None
+    member.end.loop.run(0.2)
+    assert code_of(stream) == code
+    assert host.must("Range", m.RangeRequest(b"l/", b"l0"), m.RangeResponse).count == 1
+    assert host.metrics.methods[LOCK.path].failed == {code: 1}
+
+
+@pytest.mark.parametrize("method", [PUT, WATCH])
+def test_json_refuses_a_malformed_timeout(method):
+    stream = Member().send_body(method, "json", b"{}", b"soon")
+    assert json.loads(stream.data)["message"] == "invalid grpc-timeout: soon"
+    assert stream.headers[b":status"] == b"400"
+
+
+@pytest.mark.parametrize(
+    ("transport", "tail", "code"),
+    [
+        ("grpc", grpc.frame(b"\xff"), Code.INTERNAL),
+        ("grpc", b"\x01" + bytes(4), Code.INTERNAL),
+        ("grpc", b"\x00\x7f\x00\x00\x00", Code.RESOURCE_EXHAUSTED),
+        ("json", b'{"ID":[}', Code.INVALID_ARGUMENT),
+        ("json", b"}", Code.INVALID_ARGUMENT),
+        ("json", b'{"ID', Code.INVALID_ARGUMENT),
+    ],
+)
+def test_valid_messages_are_answered_before_a_malformed_one_ends_the_call(transport, tail, code):
+    member = Member()
+    host, asked = member.host, []
+    ask_lease, host.ask_lease = host.ask_lease, lambda *question: asked.append(question)
+    valid = serialize(m.LeaseKeepAliveRequest(7), transport)
+    stream = member.send_body(KEEP_ALIVE, transport, 2 * valid + tail)
+    for question in asked:  # the leader answers later
+        ask_lease(*question)
+    member.end.loop.run(0.1)
+    assert code_of(stream) == code
+    assert host.metrics.methods[KEEP_ALIVE.path].sent == 2
