@@ -23,3 +23,11 @@ def wait_for(condition: Callable[[], object], timeout_s: float, what: str) -> No
         if waited_s > timeout_s * PATIENCE:
             raise TimeoutError(f"not within {timeout_s * PATIENCE} s: {what}")
         time.sleep(min(max(0.02, waited_s / 20), 1.0))
+
+
+def assert_within(condition: Callable[[], object], limit_s: float, what: str) -> None:
+    """Wait for a condition whose time limit is the point of the test. Only for long tests."""
+    began_s = time.monotonic()
+    wait_for(condition, limit_s, what)
+    took_s = time.monotonic() - began_s
+    assert took_s <= limit_s, f"{what}: took {took_s:.1f} s, and the limit is {limit_s} s"

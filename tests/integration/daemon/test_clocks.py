@@ -19,7 +19,7 @@ from tests.integration.daemon.test_restore import put_v2, read_v2
 from tests.integration.daemon.test_versions import unpack
 from tests.kit.clocks import WrongClock, find_library
 from tests.kit.servers import Cluster, Process
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import assert_within, wait_for
 
 LIBRARY = find_library()
 DAY_S = 86400
@@ -69,8 +69,10 @@ def test_a_day_forward_or_back_ends_nothing_early_or_late(tmp_path: Path, offset
                 if time.monotonic() - granted < TTL_S - 1:
                     assert is_there_v2(first, "with-ttl"), "ended early"
             assert client.get(b"on-lease") == b"v"
-            wait_for(lambda: not is_there_v2(first, "with-ttl"), 10, "v2's TTL ends in time")
-            wait_for(lambda: client.get(b"on-lease") is None, TTL_S + 10, "the lease ends in time")
+            assert_within(lambda: not is_there_v2(first, "with-ttl"), 10, "v2's TTL ends in time")
+            assert_within(
+                lambda: client.get(b"on-lease") is None, TTL_S + 10, "the lease ends in time"
+            )
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
@@ -90,7 +92,7 @@ def test_a_start_at_an_earlier_time_prolongs_nothing(tmp_path: Path, is_killed: 
         cluster.wait_healthy()
         clock.set(0)
         wait_for(partial(is_put_v2, member, "new", 1800), 10, "written")
-        wait_for(lambda: not is_there_v2(member, "with-ttl"), TTL_S + 10, "it ends in time")
+        assert_within(lambda: not is_there_v2(member, "with-ttl"), TTL_S + 10, "it ends in time")
         assert is_there_v2(member, "new")
 
 
@@ -126,7 +128,9 @@ def test_a_restart_after_the_clock_was_put_right_ends_nothing(
         if size == 1 and not is_killed:
             put_v2(first, "lock", value="for ever")
             restart()
-            wait_for(lambda: not notes[0].exists(), 10, "without TTLs its time is right at once")
+            assert_within(
+                lambda: not notes[0].exists(), 10, "without TTLs its time is right at once"
+            )
 
 
 def test_what_is_written_as_soon_as_a_member_answers_lasts(tmp_path: Path) -> None:
@@ -257,7 +261,7 @@ def test_members_that_started_at_wrong_times_agree(tmp_path: Path) -> None:
             wait_for(lambda: not is_there_v2(cluster.members[0], "marker"), 10, "it ends")
             for member in cluster.members:
                 assert is_there_v2(leader, member.name), f"{leader.name} ended {member.name}'s key"
-        wait_for(lambda: not is_there_v2(cluster.members[0], "short"), TTL_S + 10, "in time")
+        assert_within(lambda: not is_there_v2(cluster.members[0], "short"), TTL_S + 10, "in time")
 
 
 def test_a_wrong_clock_makes_no_others_wrong_beside_the_first_release(tmp_path: Path) -> None:

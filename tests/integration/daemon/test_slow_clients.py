@@ -11,7 +11,7 @@ from etcdwire.http import frames
 from etcdwire.http.hpack import encode_headers
 from raftkv.server.sockets import connection
 from tests.kit.servers import Cluster
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import assert_within
 
 HEADERS = encode_headers(
     (
@@ -83,7 +83,7 @@ def test_slow_loris_is_shown_out(tmp_path: Path) -> None:
         patient = socket.create_connection(address, timeout=60)  # a long poll is no dawdler
         patient.sendall(b"GET /v2/keys/w?wait=true HTTP/1.1\r\nHost: x\r\n\r\n")
         for name, dripper in drippers.items():
-            wait_for(lambda d=dripper: is_closed(d.socket), 50, name)
+            assert_within(lambda d=dripper: is_closed(d.socket), 50, name)
             dripper.stop()
         assert not is_closed(patient)
         patient.close()

@@ -17,7 +17,7 @@ import pytest
 from kvclient import Client, KvClientError
 from tests.integration.daemon.test_faults import leader_of
 from tests.kit.servers import Cluster, Process
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import assert_within, wait_for
 from tests.kit.writer import ContinuousWriter
 
 pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not here")
@@ -84,9 +84,7 @@ def test_a_leader_whose_disk_hangs_gives_leadership_away(tmp_path: Path, size: i
         writer.start()
         writer.wait_acknowledged(50, timeout_s=20)
         with syncs_with("delay_enter=60s", cluster.members[position], tmp_path / "strace.log"):
-            began = time.monotonic()
-            wait_for(lambda: leads(cluster, others, position), GIVEN_AWAY_S, "another one leads")
-            assert time.monotonic() - began < GIVEN_AWAY_S
+            assert_within(lambda: leads(cluster, others, position), GIVEN_AWAY_S, "another leads")
             writer.wait_acknowledged(50, timeout_s=20)
             with cluster.client(others) as client:
                 assert client.lease_keep_alive(kept) == 10

@@ -11,7 +11,7 @@ import pytest
 
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, Lock
 from tests.kit.servers import Cluster
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import assert_within, wait_for
 
 TTL_S = 60
 """Longer than any test waits."""
@@ -101,7 +101,7 @@ def test_waits_that_were_given_up_leave_no_lease(cluster: Cluster) -> None:
     with cluster.client() as client:
         leases = client.lease_list()
         asyncio.run(run())  # it waits only a second for each revocation; a busy disk takes longer
-        wait_for(lambda: client.lease_list() == leases, TTL_S / 3, "all are revoked")
+        assert_within(lambda: client.lease_list() == leases, TTL_S / 3, "all are revoked")
 
 
 def test_a_lease_that_was_closed_is_lost_to_whoever_else_looks_at_it(cluster: Cluster) -> None:
