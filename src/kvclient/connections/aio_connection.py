@@ -503,7 +503,7 @@ class AsyncConnection(asyncio.Protocol):
         if error is not None:
             self._break(lost_connection(error, self.endpoint, was_answered=self._was_answered))
             return
-        text = "the server hung up without an answer: TLS or not, certificate, port?"
+        text = "the server hung up without an answer: check http:// or https://, the client certificate, and that the port serves gRPC"
         if self._was_answered:
             text = "connection closed by server"
         self._break(Unavailable(text, self.endpoint, is_ambiguous=True))

@@ -25,6 +25,7 @@ from kvclient.methods import answers
 from kvclient.methods.answers import (
     ENDED_BY_ANSWER,
     NO_MORE_CALLS,
+    NO_PLAIN_GRPC,
     Metadata,
     broken_protocol,
     check_is_grpc,
@@ -480,7 +481,7 @@ class Connection:
                 "the server hung up after the TLS handshake: it demands a client certificate, "
                 f"or does not accept this one ({SETTINGS['cert']})"
             )
-        return "the server hung up without an answer: does it speak TLS? Use https://"
+        return NO_PLAIN_GRPC
 
     def _flush_quietly(self) -> None:
         try:

@@ -21,6 +21,14 @@ _STOPPED: Final = "raft: stopped"
 """What etcd says, without a code for it either, when its member was removed during a call."""
 _NO_STATUS: Final = "the answer ended without a status"
 NO_MORE_CALLS: Final = "the server takes no more calls over this connection"
+_WHICH_PORT: Final = (
+    "use a member's --listen-client-urls (usually port 2379), "
+    "not its peer port or --listen-client-http-urls"
+)
+NO_PLAIN_GRPC: Final = (
+    f"the server hung up without an answer, so this port does not serve gRPC without TLS: "
+    f"{_WHICH_PORT}. If the port needs TLS, use https://"
+)
 ENDED_BY_ANSWER: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 """A call whose request may go on. Once it ends, etcd's gRPC proxy cancels the call: so it ends after the
 answer, and what becomes of the call then does not matter."""
@@ -76,8 +84,7 @@ def _refuse_foreign(stream: ClientStream, endpoint: str) -> NoReturn:
             is_ambiguous=True,
         )
     raise Unavailable(
-        f"not the client port of a member (HTTP status {http}): clients use 2379, "
-        "members 2380 among themselves",
+        f"this port does not serve gRPC (HTTP status {http}): {_WHICH_PORT}",
         endpoint,
         is_ambiguous=not http.startswith(("3", "4")),
         is_permanent=http in ("404", "405", "415"),

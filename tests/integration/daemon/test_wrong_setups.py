@@ -81,7 +81,7 @@ def test_wrong_ways_to_a_tls_member(setup: Setup) -> None:
     trusted = setup.trust(tls.servers.path)
     elsewhere = url.replace("127.0.0.1", "localhost")
     mistakes = {
-        ("--endpoints", url.replace("https", "http")): "does it speak TLS? Use https://",
+        ("--endpoints", url.replace("https", "http")): "If the port needs TLS, use https://",
         ("--endpoints", url, *setup.trust(tls.others.path)): "is --cacert its authority",
         ("--endpoints", elsewhere, *setup.files): "is --cacert its authority, and the address one",
         ("--endpoints", url, *trusted): NO_CERTIFICATE,
@@ -89,7 +89,7 @@ def test_wrong_ways_to_a_tls_member(setup: Setup) -> None:
         ("--endpoints", url, *trusted, "--cert", expired[0], "--key", expired[1]): "has expired",
         (
             "--endpoints", tls.process.peer_url, *setup.trust(tls.peers.path), *setup.files[2:]
-        ): "clients use 2379",
+        ): "usually port 2379",
         ("--endpoints", url, "--cacert", "/no/such/file"): "cannot read /no/such/file",
     }  # fmt: skip
     for arguments, text in mistakes.items():
@@ -104,7 +104,7 @@ def test_wrong_ways_to_a_plain_member(setup: Setup) -> None:
     url = plain.client_url
     mistakes = {
         ("--endpoints", url.replace("http", "https"), *setup.files): "use http://",
-        ("--endpoints", plain.peer_url): "clients use 2379",
+        ("--endpoints", plain.peer_url): "usually port 2379",
         ("--endpoints", url, "--user", "reader:wrong"): "invalid user ID or password",
         ("--endpoints", url, "--user", "reader:right"): "permission denied",
         ("--endpoints", url): "user name is empty",
