@@ -21,6 +21,10 @@ from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for
 
 PROGRAM = shutil.which("chromium") or shutil.which("chromium-browser")
+KEY_CODES = {
+    "Tab": 9, "Enter": 13, "Escape": 27, "End": 35,
+    "ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40,
+}  # fmt: skip
 
 
 class Browser:
@@ -126,11 +130,17 @@ class Browser:
         self.click(selector)
         self.evaluate(f"document.querySelector({json.dumps(selector)}).select()")
         self.call("Input.insertText", text=text)
-        for kind in ("keyDown", "keyUp"):
-            self.call(
-                "Input.dispatchKeyEvent", type=kind, key="Enter", code="Enter",
-                windowsVirtualKeyCode=13, text="\r" if kind == "keyDown" else "",
-            )  # fmt: skip
+        self.press("Enter")
+
+    def press(self, *keys: str) -> None:
+        """Press and release keys, one after the other."""
+        for key in keys:
+            for kind in ("keyDown", "keyUp"):
+                self.call(
+                    "Input.dispatchKeyEvent", type=kind, key=key, code=key,
+                    windowsVirtualKeyCode=KEY_CODES[key],
+                    text="\r" if (kind, key) == ("keyDown", "Enter") else "",
+                )  # fmt: skip
 
     def prefer(self, scheme: str) -> None:
         """Let the page believe that the user likes ``light`` or ``dark``."""

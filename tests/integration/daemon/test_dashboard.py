@@ -95,18 +95,18 @@ def test_a_follower_points_to_the_leader(cluster: Cluster, browser: Browser) -> 
 @needs_browser
 def test_keys_of_v3_are_listed_read_and_watched(cluster: Cluster, browser: Browser) -> None:
     browser.type("#where", "app/")
-    wait_for(lambda: browser.text("#browser-note").startswith("30 of 30"), WAIT_S, "the list")
+    wait_for(lambda: browser.text("#browser-note").startswith("30 keys"), WAIT_S, "the list")
     browser.click("#keys li:nth-child(3)")
     wait_for(lambda: browser.text("#detail pre") == "value 2", WAIT_S, "the value")
     browser.click("#live")
     with cluster.client() as client:
         seen = lambda: "put app/live fresh" in browser.text("#events")  # noqa: E731 - one condition
         wait_for(lambda: client.put(b"app/live", b"fresh") and seen(), WAIT_S, "the event")
-        wait_for(lambda: "31 of 31" in browser.text("#browser-note"), WAIT_S, "the list follows")
+        wait_for(lambda: "31 keys" in browser.text("#browser-note"), WAIT_S, "the list follows")
         client.delete(b"app/live")
         wait_for(lambda: "deleted app/live" in browser.text("#events"), WAIT_S, "the deletion")
     browser.type("#where", "<script>")
-    wait_for(lambda: browser.text("#browser-note").startswith("1 of 1"), WAIT_S, "odd keys")
+    wait_for(lambda: browser.text("#browser-note").startswith("1 key "), WAIT_S, "odd keys")
     assert browser.text("#keys li") == "<script>alert(1)</script>"
     browser.click("#keys li")
     wait_for(lambda: browser.text("#detail pre") == "<b>markup</b>", WAIT_S, "markup is text")
@@ -126,19 +126,6 @@ def test_who_keeps_it_busy(cluster: Cluster, browser: Browser) -> None:
     wait_for(is_seen, WAIT_S, "the tables")
     assert "127.0.0.1" in browser.text("#requests-client")
     assert "User" in browser.text("#requests-user")
-
-
-@needs_browser
-def test_every_key_can_be_reached(cluster: Cluster, browser: Browser) -> None:
-    with cluster.client() as client:
-        for number in range(600):
-            client.put(b"many/%03d" % number, b"x")
-    browser.type("#where", "many/")
-    wait_for(lambda: browser.text("#browser-note").startswith("500 of 600"), WAIT_S, "a page")
-    browser.click("#more")
-    wait_for(lambda: browser.text("#browser-note").startswith("600 of 600"), WAIT_S, "all")
-    assert browser.text("#keys li:last-child") == "many/599"
-    assert browser.evaluate("document.querySelector('#more').hidden")
 
 
 @needs_browser
@@ -172,7 +159,7 @@ def test_a_dead_member_is_shown_as_dead(tmp_path: Path) -> None:
         said = f"{dead} is down"
         wait_for(lambda: browser.text("#health") == said, WAIT_S, "it names the member")
         assert re.fullmatch(
-            rf"{dead} is down since \d\d:\d\d: one more failure stops writes\.",
+            rf"{dead} has been down since \d\d:\d\d: one more failure stops writes\.",
             browser.text("#statement"),
         )
         assert dead in browser.text("#members .down")
@@ -208,7 +195,7 @@ def test_a_retired_cluster_is_not_called_healthy(tmp_path: Path) -> None:
         browser.open(f"{cluster.endpoints[0]}/dashboard")
         wait_for(lambda: browser.text("#health") == "healthy", WAIT_S, "it is healthy")
         assert standby_command(cluster, "retire") == 0
-        wait_for(lambda: browser.text("#health") == "takes no writes", WAIT_S, "it has retired")
+        wait_for(lambda: browser.text("#health") == "rejects writes", WAIT_S, "it has retired")
         assert "retired for another cluster" in browser.text("body")
 
 
@@ -239,16 +226,26 @@ def test_with_auth_on_it_asks_who_you_are_and_shows_what_you_may(tmp_path: Path)
             wait_for(lambda: browser.text("#health") == "healthy", WAIT_S, "it shows")
             wait_for(lambda: "enter a prefix" in browser.text("#browser-note"), WAIT_S, "a hint")
             browser.type("#where", "mine/")
-            wait_for(lambda: browser.text("#keys") == "mine/a", WAIT_S, "own keys")
+            wait_for(lambda: browser.text("#keys") == "a", WAIT_S, "own keys")
+            browser.click("#keys a")
+            wait_for(lambda: browser.text("#detail pre") == "v", WAIT_S, "the value")
+            browser.open(f"{cluster.endpoints[0]}/dashboard#key=other/b")
+            wait_for(
+                lambda: "permission denied" in browser.text("#detail"), WAIT_S, "nor by a link"
+            )
             browser.type("#where", "other/")
             note = lambda: browser.text("#browser-note")  # noqa: E731 - one condition
             wait_for(lambda: "permission denied" in note(), WAIT_S, "no others")
             browser.click("#requests summary")
             refusal = lambda: browser.text("#requests-note")  # noqa: E731 - one condition
-            wait_for(lambda: "needs the role root" in refusal(), WAIT_S, "only root sees requests")
+            wait_for(
+                lambda: "require the root role" in refusal(), WAIT_S, "only root sees requests"
+            )
             assert browser.text("#user") == "alice"
             browser.click("#logout")
             wait_for(lambda: browser.text("#health") == "log in", WAIT_S, "it asks again")
+        with pytest.raises(urllib.error.HTTPError, match="400"):  # as without a user in etcd
+            urllib.request.urlopen(f"{cluster.endpoints[0]}/dashboard/times/2", timeout=5)
 
 
 def test_the_root_leads_a_browser_there_and_nobody_else(cluster: Cluster) -> None:

@@ -164,8 +164,8 @@ class Recorded(BaseHTTPRequestHandler):
         if self.condition.get("is_limited"):
             self._answer(403, b'{"message": "etcdserver: permission denied"}')
             return
-        keys = [{"key": base64.b64encode(b"app/key%03d" % i).decode()} for i in range(500)]
-        answer = {"header": {"revision": "5000"}, "kvs": keys, "count": "1200"}
+        keys = [{"key": base64.b64encode(b"app%d/%d" % (i // 10, i)).decode()} for i in range(100)]
+        answer = {"header": {"revision": "5000"}, "kvs": keys, "count": "100"}
         self._answer(200, json.dumps(answer).encode())
 
     def _answer(self, status: int, body: bytes, kind: str = "application/json") -> None:
@@ -189,7 +189,7 @@ def browser() -> Iterator[Browser]:
 
 def is_settled(browser: Browser, condition: str) -> bool:
     """Whether the page shows the last of the recorded answers."""
-    wanted = {"log-in": "log in", "server-gone": "no answer since 19:33:20"}.get(condition)
+    wanted = {"log-in": "log in", "server-gone": "unreachable since 19:33:20"}.get(condition)
     if wanted is not None:
         return browser.text("#health") == wanted
     return Recorded.polls > POLLS + 2 and browser.text("#browser-note") != ""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from functools import partial
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,6 +27,7 @@ from raftkv.api.pages.http import (
     method_not_allowed,
     not_found,
 )
+from raftkv.api.pages.revision_times import find_time
 from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
 from raftkv.replica.state import standby
 
@@ -34,6 +35,8 @@ PREFIX: Final = "/dashboard"
 STATE: Final = f"{PREFIX}/state"
 HISTORY: Final = re.compile(f"{PREFIX}/history/([0-9]{{1,5}})")
 """Charts of so many seconds until now."""
+TIMES: Final = re.compile(f"{PREFIX}/times/[0-9]{{1,19}}(,[0-9]{{1,19}}){{0,99}}")
+"""When these revisions were written."""
 HISTORY_MAX_S: Final = 86_400
 _WEB: Final = Path(__file__).with_name("web")
 _SCRIPT: Final = b"text/javascript; charset=utf-8"
@@ -53,14 +56,13 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
     """Serve one request below ``/dashboard``."""
     if request.method not in ("GET", "HEAD"):
         method_not_allowed(reply, "GET,HEAD")
-    elif request.path == STATE or HISTORY.fullmatch(request.path):
+    elif (respond := _find_responder(request.path)) is not None:
         caller = caller_of(request.headers, request.common_name)
-        respond = partial(_respond_state if request.path == STATE else _respond_history, host)
         admit(
             host,
             caller,
             Level.USER,
-            lambda: respond(request, caller, reply),
+            lambda: respond(host, request, caller, reply),
             lambda error: _refuse(reply, error),
         )
     elif request.path in _FILES:
@@ -76,6 +78,14 @@ def handle(host: Host, request: HttpRequest, reply: HttpReply) -> None:
         reply.respond(200, headers, body)
     else:
         not_found(reply)
+
+
+def _find_responder(path: str) -> Callable[[Host, HttpRequest, Caller, HttpReply], None] | None:
+    if path == STATE:
+        return _respond_state
+    if HISTORY.fullmatch(path):
+        return _respond_history
+    return _respond_times if TIMES.fullmatch(path) else None
 
 
 def _refuse(reply: HttpReply, error: ApiError) -> None:
@@ -100,6 +110,18 @@ def _respond_history(host: Host, request: HttpRequest, caller: Caller, reply: Ht
     def read() -> dict[str, Any]:
         samples = kept.read(first_s * 1000, until_s * 1000) if kept is not None else []
         return {"now": until_s, **traffic, **describe_samples(samples, first_s, seconds)}
+
+    host.read_in_background(read, lambda found: _respond(reply, found))
+
+
+def _respond_times(host: Host, request: HttpRequest, caller: Caller, reply: HttpReply) -> None:
+    del caller
+    revisions = request.path.rpartition("/")[2].split(",")
+    read_slots = host.samples.read_times_later() if host.samples is not None else bytes
+
+    def read() -> dict[str, Any]:
+        slots = read_slots()
+        return {revision: find_time(slots, int(revision)) for revision in revisions}
 
     host.read_in_background(read, lambda found: _respond(reply, found))
 

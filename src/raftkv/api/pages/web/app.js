@@ -1,7 +1,7 @@
 // The dashboard: polls this member's state, hands it to the parts of the page, and logs users in.
 
 import { drawActivity } from "./charts.js";
-import { follow, reload } from "./keys.js";
+import { clear, follow, reload } from "./keys.js";
 import { judge, showCluster } from "./members.js";
 import { POLL_MS, ask, byId, make, post, size, useToken } from "./page.js";
 import "./requests.js";
@@ -20,7 +20,7 @@ async function poll() {
     const mustLogIn = error.status === 401 || error.status === 403 || error.status === 400;
     showAs(mustLogIn ? "locked" : "stale");
     if (mustLogIn) setHealth("log in", "");
-    else setHealth(answeredAt ? `no answer since ${answeredAt.toLocaleTimeString("en-GB")}` : "no answer", "bad");
+    else setHealth(answeredAt ? `unreachable since ${answeredAt.toLocaleTimeString("en-GB")}` : "unreachable", "bad");
   }
   setTimeout(poll, POLL_MS);
 }
@@ -44,7 +44,7 @@ function show(state) {
   setHealth(badge, kind);
   byId("name").textContent = state.name;
   byId("role").textContent = state.isLeader ? "leader" : leader ? `follower of ${leader.name}` : "";
-  byId("user").textContent = state.user ? `${state.user}${state.hasToken ? "" : ", by certificate"}` : "";
+  byId("user").textContent = state.user ? `${state.user}${state.hasToken ? "" : " (client certificate)"}` : "";
   byId("logout").hidden = !state.hasToken;
   showCluster(state);
   showTiles(state);
@@ -57,14 +57,14 @@ function showTiles(state) {
   const rows = [
     ["reads per second", reads.length ? reads[reads.length - 1][1] : "–"],
     ["writes per second", writes.length ? writes[writes.length - 1][1] : "–"],
-    ["log sync", syncs.length ? `${syncs[syncs.length - 1][1].toFixed(2)} ms` : "–"],
+    ["median WAL sync", syncs.length ? `${syncs[syncs.length - 1][1].toFixed(2)} ms` : "–"],
     ["keys", state.keys],
-    [`in use, of ${size(state.quotaBytes)}`, size(state.usedBytes), share > 0.8],
-    ["file of the database", size(state.sizeBytes)],
+    [`in use, quota ${size(state.quotaBytes)}`, size(state.usedBytes), share > 0.8],
+    ["database size", size(state.sizeBytes)],
     ["watchers", state.watchers],
     ["leases", state.leases],
-    [`revision, in Raft term ${state.term}`, state.revision],
-    [`version, API of etcd ${state.api}`, state.version],
+    [`revision (Raft term ${state.term})`, state.revision],
+    [`version (etcd API ${state.api})`, state.version],
   ];
   byId("tiles").replaceChildren(...rows.map(([text, value, warns]) => {
     const tile = make("div", undefined, { class: warns ? "tile warn" : "tile" });
@@ -80,6 +80,7 @@ byId("theme").addEventListener("click", () => {
 });
 byId("logout").addEventListener("click", () => {
   useToken("");
+  clear();
   showAs("locked");
   setHealth("log in", "");
 });

@@ -29,7 +29,7 @@ export function drawActivity(state, leader) {
   const note = byId("latency-note");
   note.hidden = trips.length > 0 || state.members.length < 2 || state.isLeader || !leader;
   if (!note.hidden) {
-    note.replaceChildren("The leader measures the round trips to its followers. ");
+    note.replaceChildren("Only the leader measures round-trip times. ");
     if (leader.clientURLs.length) note.append(make("a", `Open ${leader.name}`, { href: `${leader.clientURLs[0]}/dashboard` }));
   }
 }
@@ -136,6 +136,8 @@ for (const name of Object.keys(SPANS)) {
     span = name;
     past = null;
     askedAt = 0;
+    // The member's samples, from which the longer charts come, hold means.
+    for (const word of document.querySelectorAll(".statistic")) word.textContent = name === "minute" ? "median" : "mean";
     for (const other of Object.keys(SPANS)) byId(`span-${other}`).setAttribute("aria-pressed", String(other === name));
   });
 }

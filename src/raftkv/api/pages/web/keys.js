@@ -1,22 +1,51 @@
-// The browser of keys: lists, values and live events of both versions, with the user's own rights.
+// The key browser. The URL's fragment says what it shows, so every view has a link.
 
-import { POLL_MS, ask, byId, fromBase64, headers, isForbidden, make, post, prefixEnd, toBase64 } from "./page.js";
+import { fromText, makeLink, prefixRange, readLink, toLabel, toText } from "./bytes.js";
+import { describeV2, describeV3 } from "./detail.js";
+import { ask, byId, cluster, count, isForbidden, make } from "./page.js";
+import { Tree, moveInTree } from "./tree.js";
+import { watch } from "./watches.js";
 
-const PAGE_KEYS = 500;
-const EVENTS_MAX = 200;
-const EVENT_CHARS = 300;
+const REFRESH_MS = 500;
 
-let hasLeader = false;
-let mode = "v3";
-let chosen = null;
-let wantedKeys = PAGE_KEYS;
-let watch = null;
+const readPlace = () => ({ api: "", prefix: "", key: "", ...readLink(location.hash) });
+const linkTo = (key) => makeLink({ ...place, key });
+const isV2 = () => place.api === "v2";
+const pathV2 = (bytes) => `/v2/keys/${(toText(bytes) ?? "").split("/").filter(Boolean).map(encodeURIComponent).join("/")}`;
+const tree = new Tree(linkTo, (error) => say(error.message, true));
 
-// Lists are read again when the cluster has found or lost its leader.
-export function follow(hasOne) {
-  const hadOne = hasLeader;
-  hasLeader = hasOne;
-  if (hasOne !== hadOne) reload();
+let place = readPlace();
+let isNewKey = true;
+// A response is dropped if a later request has been made.
+let lastList = 0;
+let lastDetail = 0;
+let isRefreshing = false;
+let isOutdated = false;
+
+// Reload when the cluster has found or lost its leader.
+export function follow(hasLeader) {
+  const hadLeader = cluster.hasLeader;
+  cluster.hasLeader = hasLeader;
+  if (hasLeader !== hadLeader) reload();
+}
+
+export async function reload() {
+  byId("tab-v3").ariaSelected = String(!isV2());
+  byId("tab-v2").ariaSelected = String(isV2());
+  byId("where-label").textContent = isV2() ? "Directory" : "Prefix";
+  if (document.activeElement !== byId("where")) byId("where").value = toLabel(place.prefix);
+  tree.reveal(place.key);
+  await list();
+  await showKey();
+}
+
+// Leave nothing of one user's keys for the next.
+export function clear() {
+  lastList += 1;
+  lastDetail += 1;
+  byId("live").checked = false;
+  followChanges();
+  for (const id of ["keys", "detail", "events"]) byId(id).replaceChildren();
 }
 
 function say(text, isError = false) {
@@ -25,189 +54,112 @@ function say(text, isError = false) {
   note.className = isError ? "note error" : "note";
 }
 
-export async function reload() {
-  chosen = null;
-  wantedKeys = PAGE_KEYS;
-  byId("detail").replaceChildren(make("p", "Choose a key.", { class: "note" }));
-  await list();
-}
-
 async function list() {
-  byId("more").hidden = true;
+  const number = ++lastList;
   try {
-    await (mode === "v3" ? listV3() : listV2());
+    const { items, note } = await (isV2() ? listV2() : listV3());
+    if (number !== lastList) return;
+    const { key, folder } = document.activeElement.dataset;
+    byId("keys").replaceChildren(...items);
+    byId("keys").querySelector(`[data-key="${key}"], [data-folder="${folder}"]`)?.focus({ preventScroll: true });
+    markChosen();
+    say(note);
   } catch (error) {
+    if (number !== lastList) return;
     byId("keys").replaceChildren();
-    say(isForbidden(error) ? `${error.message}: enter a ${mode === "v3" ? "prefix" : "directory"} that you may read` : error.message, true);
+    say(isForbidden(error) ? `${error.message}: enter a ${isV2() ? "directory" : "prefix"} that you may read` : error.message, true);
   }
 }
 
-// Without a leader this member answers from its own copy, which may be stale.
-const readV3 = (range) => post("/v3/kv/range", { ...range, serializable: !hasLeader });
-
-// Lists are asked for in order; an answer that comes after a later question shows nothing.
-let lastList = 0;
-
 async function listV3() {
-  const number = ++lastList;
-  const prefix = byId("where").value;
-  const answer = await readV3({
-    key: prefix ? toBase64(prefix) : toBase64("\0"), range_end: prefixEnd(prefix),
-    limit: wantedKeys, keys_only: true,
-  });
-  if (number !== lastList) return;
-  const keys = answer.kvs || [];
-  showKeys(keys.map((kv) => [fromBase64(kv.key), () => chooseV3(kv.key)]));
-  byId("more").hidden = keys.length >= (answer.count || 0);
-  const source = hasLeader ? "" : ", read from this member alone: they may be stale";
-  say(`${keys.length} of ${answer.count || 0} keys at revision ${answer.header.revision}${source}`);
+  const { items, total, revision } = await tree.list(place.prefix);
+  const warning = cluster.hasLeader ? "" : ". They may be stale, because the cluster has no leader.";
+  return { items, note: `${count(total, "key")} at revision ${revision}${warning}` };
 }
 
 async function listV2() {
-  const number = ++lastList;
-  const path = `/${byId("where").value}`.replace(/\/+/g, "/");
-  const answer = await ask(`/v2/keys${encodeURI(path)}?sorted=true`);
-  if (number !== lastList) return;
-  const nodes = answer.node.dir ? answer.node.nodes || [] : [answer.node];
-  showKeys(nodes.map((node) => [node.dir ? `${node.key}/` : node.key, () => chooseV2(node)]));
-  say(`${nodes.length} nodes`);
-}
-
-function showKeys(rows) {
-  byId("keys").replaceChildren(...rows.map(([text, choose]) => {
-    const item = make("li", text, { tabindex: "0" });
-    const act = async () => {
-      chosen?.classList.remove("chosen");
-      chosen = item;
-      item.classList.add("chosen");
-      try { await choose(); } catch (error) { say(error.message, true); }
-    };
-    item.addEventListener("click", act);
-    item.addEventListener("keydown", (event) => { if (event.key === "Enter") act(); });
+  const { node } = await ask(`${pathV2(place.prefix)}?sorted=true`);
+  const nodes = node.dir ? node.nodes || [] : [node];
+  const items = nodes.map(({ key, dir }) => {
+    const [item, bytes] = [make("li"), fromText(key)];
+    const href = dir ? makeLink({ api: "v2", prefix: bytes }) : linkTo(bytes);
+    item.append(make("a", toLabel(bytes) + (dir ? "/" : ""), { class: "row", href, "data-key": btoa(bytes) }));
     return item;
-  }));
+  });
+  return { items, note: count(nodes.length, "node") };
 }
 
-function showDetail(title, value, facts) {
-  const list = make("dl");
-  for (const [name, fact] of facts) list.append(make("dt", name), make("dd", String(fact)));
-  byId("detail").replaceChildren(make("h3", title), make("pre", value), list);
+function markChosen() {
+  byId("keys").querySelector("[aria-current]")?.removeAttribute("aria-current");
+  byId("keys").querySelector(`[data-key="${btoa(place.key)}"]`)?.setAttribute("aria-current", "true");
 }
 
-async function chooseV3(key) {
-  const answer = await readV3({ key });
-  const kv = (answer.kvs || [])[0];
-  if (!kv) { say("the key was deleted meanwhile"); return; }
-  showDetail(fromBase64(kv.key), fromBase64(kv.value), [
-    ["created at", kv.create_revision], ["changed at", kv.mod_revision],
-    ["version", kv.version], ["lease", kv.lease || "none"],
-  ]);
+async function showKey() {
+  const number = ++lastDetail;
+  const parts = await describeKey().catch((error) => [make("p", error.message, { class: "note error" })]);
+  if (number !== lastDetail) return;
+  byId("detail").replaceChildren(...parts);
+  if (isNewKey && place.key) byId("detail").scrollIntoView({ block: "nearest" });
+  isNewKey = false;
 }
 
-async function chooseV2(node) {
-  if (node.dir) {
-    byId("where").value = node.key;
-    await listV2();
-    return;
-  }
-  const answer = await ask(`/v2/keys${encodeURI(node.key)}`);
-  showDetail(answer.node.key, answer.node.value, [
-    ["created at", answer.node.createdIndex], ["changed at", answer.node.modifiedIndex],
-    ["time to live", answer.node.ttl ? `${answer.node.ttl} s` : "none"],
-  ]);
+async function describeKey() {
+  if (!place.key) return [make("p", "Select a key to see its value.", { class: "note" })];
+  if (!isV2()) return describeV3(place.key, linkTo(place.key));
+  const { node } = await ask(pathV2(place.key));
+  return describeV2(node, fromText(node.value ?? ""));
 }
 
-function addEvent(text) {
-  const list = byId("events");
-  list.hidden = byId("events-title").hidden = false;
-  list.prepend(make("li", text.slice(0, EVENT_CHARS), { title: text.slice(0, EVENT_CHARS) }));
-  while (list.children.length > EVENTS_MAX) list.lastChild.remove();
-}
-
-function stopWatching() {
-  watch?.abort();
-  watch = null;
-}
-
-async function startWatching() {
-  stopWatching();
-  const own = new AbortController();
-  watch = own;
-  while (watch === own) {
-    try {
-      await (mode === "v3" ? watchV3(own.signal) : watchV2(own.signal));
-    } catch (error) {
-      if (own.signal.aborted) return;
-      say(error.message, true);
-    }
-    await new Promise((done) => setTimeout(done, POLL_MS));
-  }
-}
-
-async function watchV3(signal) {
-  const prefix = byId("where").value;
-  const request = { create_request: { key: prefix ? toBase64(prefix) : toBase64("\0"), range_end: prefixEnd(prefix) } };
-  const answer = await fetch("/v3/watch", { method: "POST", body: JSON.stringify(request), headers: headers(), signal });
-  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
-  for (;;) {
-    const { value, done } = await reader.read();
-    if (done) return;
-    const lines = (rest + value).split("\n");
-    rest = lines.pop();
-    for (const line of lines.filter(Boolean)) takeV3(JSON.parse(line));
-  }
-}
-
-function takeV3(message) {
-  if (message.error) throw new Error(message.error.message);
-  const result = message.result;
-  if (result.canceled) throw new Error(result.cancel_reason || "the watch was cancelled");
-  for (const event of result.events || []) {
-    const verb = event.type === "DELETE" ? "deleted" : "put";
-    addEvent(`${event.kv.mod_revision} ${verb} ${fromBase64(event.kv.key)} ${fromBase64(event.kv.value)}`);
-  }
-  if ((result.events || []).length) refreshList();
-}
-
-async function watchV2(signal) {
-  const path = `/${byId("where").value}`.replace(/\/+/g, "/");
-  const answer = await fetch(`/v2/keys${encodeURI(path)}?wait=true&recursive=true`, { headers: headers(), signal });
-  const event = await answer.json();
-  if (!answer.ok) throw new Error(event.message);
-  addEvent(`${event.node.modifiedIndex} ${event.action} ${event.node.key} ${event.node.value ?? ""}`);
-  refreshList();
-}
-
-let refreshing = false;
+// One listing at a time, however fast the keys change.
 async function refreshList() {
-  if (refreshing) return;
-  refreshing = true;
-  setTimeout(async () => {
-    refreshing = false;
+  isOutdated = true;
+  if (isRefreshing) return;
+  isRefreshing = true;
+  while (isOutdated) {
+    await new Promise((done) => setTimeout(done, REFRESH_MS));
+    isOutdated = false;
     await list();
-  }, 200);
+  }
+  isRefreshing = false;
 }
 
-function choose(newMode) {
-  mode = newMode;
-  byId("tab-v3").setAttribute("aria-selected", String(mode === "v3"));
-  byId("tab-v2").setAttribute("aria-selected", String(mode === "v2"));
-  byId("where-label").textContent = mode === "v3" ? "Prefix" : "Directory";
-  byId("where").value = mode === "v3" ? "" : "/";
-  reload();
-  if (byId("live").checked) startWatching();
+function followChanges() {
+  const target = isV2() ? pathV2(place.prefix) : prefixRange(place.prefix);
+  watch(byId("live").checked ? target : null, refreshList, (error) => say(error.message, true));
 }
 
-byId("tab-v3").addEventListener("click", () => choose("v3"));
-byId("tab-v2").addEventListener("click", () => choose("v2"));
+function go(fields) {
+  location.hash = makeLink(fields) === "#" ? "#api=v3" : makeLink(fields);
+}
+
+addEventListener("hashchange", () => {
+  const former = place;
+  place = readPlace();
+  markChosen();
+  const isListed = !place.key || byId("keys").querySelector("[aria-current]");
+  const isSameList = place.api === former.api && place.prefix === former.prefix;
+  if (!isSameList) {
+    tree.opened.clear();
+    followChanges();
+  }
+  isNewKey = true;
+  if (isSameList && isListed) showKey();
+  else reload();
+});
+byId("tab-v3").addEventListener("click", () => go({}));
+byId("tab-v2").addEventListener("click", () => go({ api: "v2" }));
+byId("to-keys").addEventListener("click", () => {
+  byId("browser").scrollIntoView();
+  byId("where").focus({ preventScroll: true });
+});
 byId("reload").addEventListener("click", reload);
-byId("more").addEventListener("click", () => {
-  wantedKeys += PAGE_KEYS;
-  list();
+byId("where").addEventListener("change", ({ target }) => go({ api: place.api, prefix: fromText(target.value) }));
+byId("live").addEventListener("change", followChanges);
+byId("keys").addEventListener("keydown", moveInTree);
+// Enter on a key moves the focus to its details. Escape there moves it back.
+byId("keys").addEventListener("click", ({ target, detail }) => {
+  if (detail === 0 && target.dataset.key) byId("detail").focus({ preventScroll: true });
 });
-byId("where").addEventListener("change", () => {
-  reload();
-  if (byId("live").checked) startWatching();
+byId("detail").addEventListener("keydown", ({ key }) => {
+  if (key === "Escape") byId("keys").querySelector("[aria-current]")?.focus();
 });
-byId("live").addEventListener("change", (event) => (event.target.checked ? startWatching() : stopWatching()));

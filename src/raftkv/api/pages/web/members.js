@@ -18,30 +18,30 @@ export function judge(state) {
   const spare = voters.length - silent.length - (Math.floor(voters.length / 2) + 1);
   if (!state.members.some((member) => member.id === state.leader)) {
     const remedy = spare < 0 ? `Start ${listed(names, "or")}.` : "An election takes a second or two.";
-    return { badge: "no leader", kind: "bad", text: `No leader: writes are refused. ${remedy}` };
+    return { badge: "no leader", kind: "bad", text: `The cluster has no leader and rejects writes. ${remedy}` };
   }
   if (state.isStoppedByStandby) {
-    return { badge: "stopped by a standby", kind: "warn", text: "A standby has stopped this cluster to take over: writes are refused. See raftkvctl standby status before you end the alarm." };
+    return { badge: "stopped by a standby", kind: "warn", text: "A standby is taking over, so this cluster rejects writes. Run raftkvctl standby status before you disarm the alarm." };
   }
   if (state.alarms.some((alarm) => alarm.type === "CORRUPT")) {
-    return { badge: "corrupt", kind: "bad", text: "Members hold different data. Find out which with raftkvctl endpoint hashkv --cluster, and replace that member." };
+    return { badge: "corrupt", kind: "bad", text: "The members' data differs. Run raftkvctl endpoint hashkv --cluster, and replace the member whose hash differs." };
   }
   if (state.alarms.some((alarm) => alarm.type === "NOSPACE")) {
     return { badge: "database full", kind: "bad", text: "The database is full: only reads and deletions work. Delete keys and compact, or raise the quota." };
   }
   if (silent.length) {
     const since = Math.min(...silent.map((member) => member.silentSince || state.now));
-    const rest = spare ? `the cluster tolerates ${failures(spare)} more.` : "one more failure stops writes.";
+    const rest = spare ? `the cluster tolerates ${spare} more failure${spare === 1 ? "" : "s"}.` : "one more failure stops writes.";
     return {
       badge: `${listed(names, "and")} ${names.length > 1 ? "are" : "is"} down`, kind: "warn",
-      text: `${listed(names, "and")} ${names.length > 1 ? "are" : "is"} down since ${clock(since)}: ${rest}`,
+      text: `${listed(names, "and")} ${names.length > 1 ? "have" : "has"} been down since ${clock(since)}: ${rest}`,
     };
   }
   if (state.part) {
-    return { badge: "takes no writes", kind: "warn", text: `This cluster takes no writes: ${state.part}. See raftkvctl standby status.` };
+    return { badge: "rejects writes", kind: "warn", text: `This cluster rejects writes: ${state.part}. Run raftkvctl standby status.` };
   }
-  const text = voters.length < 2 ? "One member: when it is down, so is the database."
-    : spare ? `${voters.length} members, tolerates ${failures(spare)}.` : `${voters.length} members, tolerates 0 failures. Add one.`;
+  const text = voters.length < 2 ? "1 member, tolerates 0 failures."
+    : spare ? `${voters.length} members, tolerates ${failures(spare)}.` : `${voters.length} members, tolerates 0 failures. Add a third member.`;
   return { badge: "healthy", kind: "good", text };
 }
 
@@ -63,7 +63,7 @@ function describe(state, member) {
     card.append(make("a", url.replace(/^https?:\/\//, ""), { href: `${url}/dashboard` }));
   }
   const facts = [];
-  if (isHere) facts.push("this page");
+  if (isHere) facts.push("serves this page");
   if (member.version) facts.push(member.version);
   if (member.trouble) {
     if (member.silentSince) facts.push(`since ${clock(member.silentSince)}`);
@@ -71,7 +71,7 @@ function describe(state, member) {
   } else if (member.match !== undefined && !isHere) {
     const behind = Math.max(0, state.commit - member.match);
     const trips = state.minute.roundTrips[member.id] || [];
-    if (trips.length) facts.push(`${trips[trips.length - 1][1].toFixed(2)} ms away`);
+    if (trips.length) facts.push(`round trip ${trips[trips.length - 1][1].toFixed(2)} ms`);
     facts.push(behind ? `${behind} entries behind` : "up to date");
   }
   card.append(make("p", facts.join(", "), { class: "note" }));

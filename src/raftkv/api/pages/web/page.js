@@ -1,8 +1,7 @@
-// What all parts of the page use: elements, requests with the user's token, and bytes.
+// What all parts of the page use: elements, and requests with the user's token.
 // Text from the cluster only ever becomes text, never markup.
 
 export const POLL_MS = 1000;
-const decoder = new TextDecoder("utf-8", { fatal: true });
 let token = "";
 
 export const byId = (id) => document.getElementById(id);
@@ -16,6 +15,14 @@ export function make(name, text, attributes = {}) {
   return element;
 }
 
+export function makeButton(text, act, attributes = {}) {
+  const button = make("button", text, { type: "button", ...attributes });
+  button.addEventListener("click", act);
+  return button;
+}
+
+export const count = (number, noun) => `${Number(number).toLocaleString("en-GB")} ${noun}${Number(number) === 1 ? "" : "s"}`;
+
 export function headers(extra = {}) {
   return token ? { ...extra, Authorization: token } : extra;
 }
@@ -24,7 +31,7 @@ export async function ask(path, options = {}) {
   const answer = await fetch(path, { ...options, headers: headers(options.headers) });
   const body = await answer.json().catch(() => ({}));
   if (!answer.ok) {
-    const error = new Error(body.message || body.error || `answered ${answer.status}`);
+    const error = new Error(body.message || body.error || `HTTP status ${answer.status}`);
     error.status = answer.status;
     throw error;
   }
@@ -32,27 +39,12 @@ export async function ask(path, options = {}) {
 }
 
 export const post = (path, data) => ask(path, { method: "POST", body: JSON.stringify(data) });
+
+// Without a leader this member answers from its own copy, which may be stale.
+export const cluster = { hasLeader: false };
+export const readRange = (range) => post("/v3/kv/range", { ...range, serializable: !cluster.hasLeader });
+
 export const isForbidden = (error) => error.status === 403 || error.message.includes("permission denied");
-
-export const toBase64 = (text) => btoa(String.fromCharCode(...new TextEncoder().encode(text)));
-
-export function fromBase64(text = "") {
-  const bytes = Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
-  try {
-    return decoder.decode(bytes);
-  } catch {
-    return [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
-  }
-}
-
-// The end of all keys that begin like this: the last byte below 0xff, raised by one.
-export function prefixEnd(prefix) {
-  const bytes = [...new TextEncoder().encode(prefix)];
-  while (bytes.length && bytes[bytes.length - 1] === 0xff) bytes.pop();
-  if (!bytes.length) return toBase64("\0");
-  bytes[bytes.length - 1] += 1;
-  return btoa(String.fromCharCode(...bytes));
-}
 
 export function size(bytes) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];

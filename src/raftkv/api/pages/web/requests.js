@@ -1,9 +1,10 @@
 // Who keeps this member busy.
 
-import { POLL_MS, byId, fromBase64, isForbidden, make, post, size } from "./page.js";
+import { toLabel } from "./bytes.js";
+import { POLL_MS, byId, isForbidden, make, post, size } from "./page.js";
 
 // What `raftkvctl top` shows. A member counts only while somebody asks, since that costs it time: so does the page.
-const COUNTED = [["client", "Client"], ["user", "User"], ["method", "Method"], ["prefix", "Keys below"]];
+const COUNTED = [["client", "Client"], ["user", "User"], ["method", "Method"], ["prefix", "Key prefix"]];
 const ROWS_MAX = 10;
 let counts = null;
 let isCounting = false;
@@ -14,11 +15,11 @@ async function countRequests() {
   try {
     const latest = readCounts(await post("/v3/usage/requests", {}));
     if (counts && latest.sinceMs > counts.sinceMs) showRequests(counts, latest);
-    else byId("requests-note").textContent = "counting …";
+    else byId("requests-note").textContent = "Counting…";
     counts = latest;
   } catch (error) {
     counts = null;
-    byId("requests-note").textContent = isForbidden(error) ? "This needs the role root." : error.message;
+    byId("requests-note").textContent = isForbidden(error) ? "Request statistics require the root role." : error.message;
     byId("requests-tables").replaceChildren();
   }
   setTimeout(countRequests, 2 * POLL_MS);
@@ -38,11 +39,11 @@ function readCounts(answer) {
 
 function showRequests(former, latest) {
   const seconds = (latest.sinceMs - former.sinceMs) / 1000;
-  byId("requests-note").textContent = `Served by this member, in the last ${seconds.toFixed(0)} seconds.`;
+  byId("requests-note").textContent = `Requests to this member in the last ${seconds.toFixed(0)} seconds.`;
   byId("requests-tables").replaceChildren(...COUNTED.map(([by, title]) => {
     const table = make("table", undefined, { id: `requests-${by}` });
     const head = make("tr");
-    head.append(...[title, "Requests/s", "Bytes/s", "Mean time"].map((text) => make("th", text)));
+    head.append(...[title, "Requests/s", "Bytes/s", "Mean latency"].map((text) => make("th", text)));
     const rows = [...latest.tables[by] || []].map(([name, row]) => {
       const known = former.tables[by]?.get(name);
       const before = known && known.ms <= row.ms ? known : { requests: 0, bytes: 0, ms: 0 };
@@ -50,7 +51,7 @@ function showRequests(former, latest) {
     }).filter((row) => row[1] > 0).sort((a, b) => b[1] - a[1]).slice(0, ROWS_MAX);
     table.append(head, ...rows.map(([name, requests, bytes, ms]) => {
       const line = make("tr");
-      line.append(make("td", fromBase64(name) || "–"), make("td", (requests / seconds).toFixed(1)),
+      line.append(make("td", toLabel(atob(name)) || "–"), make("td", (requests / seconds).toFixed(1)),
         make("td", size(Math.round(bytes / seconds))), make("td", `${(ms / requests).toFixed(2)} ms`));
       return line;
     }));
