@@ -53,6 +53,7 @@ nav:
       - docs/how-to/rotate-certificates.md
       - docs/how-to/switch-over.md
       - docs/how-to/dashboard.md
+      - docs/how-to/copy-keys.md
       - docs/how-to/audit.md
       - docs/how-to/change-the-engine.md
   - Connect clients:

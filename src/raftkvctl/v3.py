@@ -28,6 +28,8 @@ MODULES: Final = {
     "past.history": ("history",),
     "past.archiving": ("archive",),
     "past.reverting": ("revert",),
+    "keys.exporting": ("export",),
+    "keys.importing": ("import",),
     "cluster.usage": ("usage",),
     "cluster.auditing": ("audit",),
     "cluster.top": ("top",),
@@ -47,7 +49,7 @@ MODULES: Final = {
 """The commands that other modules declare."""
 OWN: Final = ("put", "get", "del", "txn", "compaction", "options", "inspect", "version")
 GROUPS: Final = {
-    "keys": ("put", "get", "ls", "del", "txn", "watch", "history", "revert"),
+    "keys": ("put", "get", "ls", "del", "txn", "watch", "history", "revert", "export", "import"),
     "coordination": ("lease", "lock", "elect"),
     "cluster": ("member", "endpoint", "move-leader", "alarm", "compaction", "defrag", "downgrade"),
     "backup and replication": ("snapshot", "archive", "hashkv", "standby", "make-mirror"),
