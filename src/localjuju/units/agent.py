@@ -37,6 +37,7 @@ from localjuju.resolver.state import (
     Terminate,
 )
 from localjuju.text.debug_log import ModelLog
+from localjuju.units.agent_faults import AgentFaults
 from localjuju.units.executor import Host
 from localjuju.units.hook_context import HookContext, MemberCache
 from localjuju.units.hook_server import HookServer
@@ -74,6 +75,7 @@ class UnitAgent(threading.Thread):
         self.host = host
         self.chooser = chooser
         self.cache: MemberCache = {}
+        self.faults = AgentFaults()
         self.current: Run | None = None
         self._volumes = volumes
         self._context: HookContext | None = None
@@ -106,8 +108,9 @@ class UnitAgent(threading.Thread):
                 ["/bin/bash", "-c", request.script], {"PATH": PLAIN_PATH}, "/", ignore_output
             )
             return Answer(outcome.code, outcome.stdout, outcome.stderr)
-        with self.book.change():
-            self._commands[request.identifier] = request
+        if not self.faults.hangs_exec:
+            with self.book.change():
+                self._commands[request.identifier] = request
         while not request.done.wait(1.0):
             if self.book.closed or self.unit_name not in self.book.records.units:
                 return Answer(1, stderr=b"ERROR unit is gone\n")

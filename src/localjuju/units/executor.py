@@ -7,6 +7,7 @@ from typing import Protocol
 from localjuju.machines.keeper import MachineKeeper
 from localjuju.records.book import Book
 from localjuju.records.entities import Unit
+from localjuju.units.agent_faults import AgentFaults
 from localjuju.units.hook_context import HookContext, MemberCache
 from localjuju.units.runner import Run
 
@@ -37,6 +38,7 @@ class Executor(Protocol):
     host: Host
     chooser: random.Random
     cache: MemberCache
+    faults: AgentFaults
     current: Run | None
     """What is running now."""
     context: HookContext | None

@@ -21,6 +21,7 @@ from localjuju.records.entities import Application, Machine, Records, Relation, 
 from localjuju.records.network.spaces import bound_addresses
 from localjuju.records.secrets import SecretChange
 from localjuju.resolver.state import DEAD, Hook
+from localjuju.units.agent_faults import AgentFaults
 
 MemberCache = dict[tuple[int, str], dict[str, str]]
 
@@ -57,6 +58,7 @@ class HookContext:
     remote_unit: str = ""
     remote_app: str = ""
     cache: MemberCache = field(default_factory=dict)
+    faults: AgentFaults = field(default_factory=AgentFaults)
     chooser: random.Random = field(default_factory=random.Random)
     fetch_resource: Callable[[str], str] | None = None
     pending: Pending = field(default_factory=Pending)

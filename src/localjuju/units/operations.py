@@ -47,6 +47,7 @@ def make_context(agent: Executor, kind: str, label: str, **more: Any) -> HookCon
         kind,
         log,
         cache=agent.cache,
+        faults=agent.faults,
         chooser=agent.chooser,
         fetch_resource=lambda name: fetch_resource(agent, name),
         **more,

@@ -14,6 +14,8 @@ from localjuju.machines.keeper import MachineKeeper
 from localjuju.models.model_host import ModelHost
 from localjuju.records import deployment, leadership
 from localjuju.records.entities import Machine, Records, Storage
+from localjuju.units.agent import UnitAgent
+from localjuju.units.agent_faults import AgentFaults
 from localjuju.units.hook_tools.flags import Arguments, option, switch
 
 STOP_SECONDS = 60.0
@@ -32,9 +34,12 @@ def fault(session: Session) -> int:
     juju fault slow-disk UNIT… [--iops=5]      so many reads and writes a second
     juju fault clock UNIT… --by=+5m            a wrong clock for what starts from now on
     juju fault restart-agent UNIT…             as when the controller restarts; services go on
-    juju fault heal UNIT…                      network, disks and clock as they should be
+    juju fault drop-relation UNIT… --id=N      the agent lists a relation that the controller has lost
+    juju fault break-goal-state UNIT…          goal-state fails
+    juju fault hang-exec UNIT…                 juju-exec hangs; calls that hang are never answered
+    juju fault heal UNIT…                      network, disks, clock and agents as they should be
     """
-    flags = (switch("in"), switch("out"), option("iops", default="5"), option("by"))
+    flags = (switch("in"), switch("out"), option("iops", default="5"), option("by"), option("id"))
     args = arguments(session, flags, least=2, missing="expected a fault and a unit or machine")
     verb, *targets = args.positional
     if verb not in VERBS:
@@ -143,8 +148,10 @@ def _partition(session: Session, host: ModelHost, number: str, args: Arguments) 
 
 
 def _heal(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
-    """Mend network, disks and clock."""
+    """Mend network, disks, clock and agents."""
     del args
+    for agent in _list_agents(host, number):
+        agent.faults = AgentFaults()
 
     def note(machine: Machine, records: Records, now: float) -> None:
         machine.partitioned = False
@@ -218,10 +225,37 @@ def _clock(session: Session, host: ModelHost, number: str, args: Arguments) -> N
 def _restart_agents(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
     """Restart the agents of the machine's units."""
     del session, args
+    for agent in _list_agents(host, number):
+        agent.restart()
+
+
+def _drop_relation(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
+    del session
+    relation = args.text("id")
+    if not relation:
+        raise UsageError("which relation: --id=N, as in `relation-ids`")
+    if relation not in host.book.records.relations:
+        raise JujuError(f"relation {relation} not found")
+    for agent in _list_agents(host, number):
+        agent.faults.dropped_relations.add(int(relation))
+
+
+def _break_goal_state(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
+    del session, args
+    for agent in _list_agents(host, number):
+        agent.faults.breaks_goal_state = True
+
+
+def _hang_exec(session: Session, host: ModelHost, number: str, args: Arguments) -> None:
+    del session, args
+    for agent in _list_agents(host, number):
+        agent.faults.hangs_exec = True
+
+
+def _list_agents(host: ModelHost, number: str) -> list[UnitAgent]:
     with host.book.read() as records:
         names = [unit.name for unit in records.units.values() if unit.machine == number]
-    for agent in filter(None, map(host.agents.get, names)):
-        agent.restart()
+    return list(filter(None, map(host.agents.get, names)))
 
 
 VERBS: dict[str, Verb] = {
@@ -234,6 +268,9 @@ VERBS: dict[str, Verb] = {
     "slow-disk": _slow_disk,
     "clock": _clock,
     "restart-agent": _restart_agents,
+    "drop-relation": _drop_relation,
+    "break-goal-state": _break_goal_state,
+    "hang-exec": _hang_exec,
     "heal": _heal,
 }
 

@@ -6,6 +6,7 @@ import re
 import yaml
 
 from localjuju.errors import JujuError, UsageError
+from localjuju.records.entities import Relation
 from localjuju.text.formats import go_quote
 from localjuju.units.hook_context import HookContext
 from localjuju.units.hook_tools.call import FORMAT_OLD, RELATION, Call, Tool, file_of
@@ -43,7 +44,7 @@ def relation_list(call: Call) -> str:
 
 def relation_get(call: Call) -> str:
     """Print data of a unit or an application."""
-    relation = call.required_relation()
+    relation = _require_on_controller(call)
     words = list(call.words)
     key = words.pop(0) if words else ""
     key = "" if key == "-" else key
@@ -57,6 +58,13 @@ def relation_get(call: Call) -> str:
     else:
         data = context.remote_data(relation, name)
     return call.render(data.get(key) if key else dict(data))
+
+
+def _require_on_controller(call: Call) -> Relation:
+    relation = call.required_relation()
+    if relation.number in call.context.faults.dropped_relations:
+        raise JujuError("permission denied")
+    return relation
 
 
 def _target(call: Call, words: list[str]) -> tuple[str, bool]:
@@ -81,7 +89,7 @@ def _target(call: Call, words: list[str]) -> tuple[str, bool]:
 
 def relation_set(call: Call) -> str:
     """Change this unit's bag, or the application's; committed when the hook succeeds."""
-    relation = call.required_relation()
+    relation = _require_on_controller(call)
     given = key_values(call.words)
     call.note_old_format()
     context = call.context

@@ -8,6 +8,7 @@ from localjuju.records import status_rules
 from localjuju.records.entities import Records, Relation, Status, Unit
 from localjuju.resolver.state import ALIVE, DEAD
 from localjuju.text.formats import Ordered, go_quote
+from localjuju.units.agent_faults import DANGLING_SAAS
 from localjuju.units.hook_tools.call import Call, Tool
 from localjuju.units.hook_tools.flags import (
     FORMAT_SMART,
@@ -124,6 +125,8 @@ def goal_state(call: Call) -> str:
     check_empty(call.words)
     context = call.context
     records = context.records
+    if context.faults.breaks_goal_state:
+        raise JujuError(DANGLING_SAAS)
     leaving = [unit for unit in records.units_of(context.app.name) if unit.life != ALIVE]
     if leaving and records.model.has_races:
         raise JujuError(f"unit {go_quote(leaving[0].name)} not found")
