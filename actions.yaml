@@ -75,7 +75,8 @@ rotate-ca:
     Replace one of the charm's own CAs.
     Run it on the leader. First all units trust the new CA, then it issues certificates, then the old
     one is dropped. The old client CA stays trusted until `drop-old`, because it signed the
-    certificates that you handed out. `juju status` shows the progress.
+    certificates that you handed out. A client's `ca.crt` survives one rotation of the server CA, but
+    not a second. `juju status` shows the progress.
   params:
     plane:
       type: string
@@ -84,6 +85,10 @@ rotate-ca:
       type: boolean
       default: false
       description: Stop trusting the old CA, instead of starting a rotation.
+    force:
+      type: boolean
+      default: false
+      description: Rotate the server CA even if that cuts off users with outdated credentials.
   required: [plane]
   additionalProperties: false
 snapshot:

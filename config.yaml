@@ -43,6 +43,12 @@ options:
     description: |
       History of v3 that is kept: a duration such as 1h or 30m, or a number of revisions; 0 keeps
       all. Older history is forgotten by itself.
+  early-compaction:
+    type: boolean
+    default: true
+    description: |
+      Discard the oldest history ahead of `auto-compaction-retention` when it would otherwise fill
+      the quota and stop writes. Has no effect when the retention is 0.
   log-level:
     type: string
     default: info

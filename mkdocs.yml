@@ -71,6 +71,7 @@ nav:
       - docs/reference/actions.md
       - docs/reference/configuration.md
       - docs/reference/statuses.md
+      - docs/reference/self-healing.md
       - docs/reference/relations.md
       - docs/reference/membership.md
       - docs/reference/backups.md

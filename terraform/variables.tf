@@ -89,6 +89,7 @@ variable "config" {
       "bind_to_all_interfaces",
       "certificate-expiry-warning-days",
       "certificate-extra-sans",
+      "early-compaction",
       "election_timeout",
       "enable-v2",
       "engine",

@@ -33,6 +33,7 @@ PARTS = {
     "charm-operations": ("integration/etcd/three_units/*",),
     "charm-storage": _charm("*storage btrfs buckets foreign_snapshot"),
     "charm-upgrades": _charm("upgrades first_release adoption"),
+    "charm-healing": _charm("self_healing"),
     "charm-etcd": _charm("engine_* cluster_view"),
     "manual-recovery": ("integration/etcd/manual/test_pages_of_recovery",),
     "manual": ("integration/etcd/manual/*",),

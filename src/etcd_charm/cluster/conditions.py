@@ -35,6 +35,11 @@ class Code(enum.Enum):
         "No unit has the cluster's data, or the data does not start.",
         "Run `restore`, or `bootstrap-again` for an empty cluster.",
     )
+    REPAIR_BLOCKED = (
+        Level.BLOCKED,
+        "This member cannot use its data, and the charm cannot replace it safely.",
+        "Start the other members, free space, or replace the machine, as the message says.",
+    )
     WRITES_FAIL = (
         Level.BLOCKED,
         "Too few members have room on their disks to commit a write.",
@@ -135,7 +140,11 @@ class Code(enum.Enum):
         "The charm could not finish its work on this machine.",
         "Do what the message says. The charm tries again every minute.",
     )
-    UPGRADING = (Level.MAINTENANCE, "Members change to a new engine, one at a time.", "")
+    UPGRADING = (
+        Level.MAINTENANCE,
+        "Members upgrade or roll back their engine, one at a time.",
+        "",
+    )
     RESTORING = (Level.MAINTENANCE, "A snapshot is being restored.", "")
     REBUILDING = (Level.MAINTENANCE, "The cluster is being rebuilt from one member.", "")
     PAUSED = (Level.MAINTENANCE, "The action `pause` has stopped this member.", "Run `resume`.")
@@ -150,6 +159,7 @@ class Code(enum.Enum):
         "A majority of the members run, but they have no leader or answer too slowly.",
         "If it lasts, check disks and network, or raise `election_timeout`.",
     )
+    REPAIRING = (Level.WAITING, "A member with unusable data is being replaced.", "")
     JOINING = (Level.WAITING, "The unit is creating or joining the cluster.", "")
     STARTING = (
         Level.WAITING,
@@ -170,12 +180,37 @@ class Code(enum.Enum):
         "A member waits for its turn to join, restart, move or upgrade.",
         "",
     )
-    DISK_LOW = (Level.ACTIVE, "The data disk is more than 90 % full.", "Free space.")
+    REPAIRED = (
+        Level.ACTIVE,
+        "A unit replaced its data with a fresh copy in the last day.",
+        "Read the reason in `juju debug-log`, and check the machine's disk and memory.",
+    )
+    DISK_LOW = (Level.ACTIVE, "A data disk is more than 90 % full.", "Free space.")
+    NEAR_QUOTA = (
+        Level.ACTIVE,
+        "Live data uses 80 % of the quota, or grows fast enough to reach it within four hours.",
+        "Delete keys, or raise `quota`.",
+    )
+    HISTORY_SHORT = (
+        Level.ACTIVE,
+        "History was compacted before the end of its retention, to keep accepting writes.",
+        "Raise `quota`, or lower `auto-compaction-retention`.",
+    )
     DISK_SLOW = (Level.ACTIVE, "Log syncs take 0.5 s or more.", "Use a faster disk.")
     CERTIFICATE_EXPIRING = (
         Level.ACTIVE,
         "A certificate ends within `certificate-expiry-warning-days`.",
         "Run `rotate-certificates` or `rotate-ca`.",
+    )
+    CLIENT_CERTIFICATE_EXPIRING = (
+        Level.ACTIVE,
+        "A user's last client certificate expires within `certificate-expiry-warning-days`.",
+        "Run `generate-client-certificates` with that `cn`, or `revoke-client-certificate`.",
+    )
+    ZONE_AT_RISK = (
+        Level.ACTIVE,
+        "One availability zone has so many voters that its loss would cost the quorum.",
+        "Add units in other zones, then remove some in that one.",
     )
     TLS_PENDING = (
         Level.ACTIVE,

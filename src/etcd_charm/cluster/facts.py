@@ -6,13 +6,16 @@ cluster, and whose turn it is to restart.
 """
 
 import enum
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NewType
 
 from etcd_charm.cluster.backups.records import ArchiveReport, SnapshotRecord
+from etcd_charm.cluster.damage import Damage, Repairs
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcd_charm.cluster.settings import Problem, Settings
+from etcd_charm.cluster.usage import Usage
 from etcdwire.data_classes import frozen
 
 UnitName = NewType("UnitName", str)
@@ -195,6 +198,8 @@ class Upgrade:
     """Why the staged build has failed here."""
     attempt: int = 0
     """In which attempt it did: see `Refresh`."""
+    is_rollback: bool = False
+    """The staged build is older than the current one."""
 
     @property
     def is_pending(self) -> bool:
@@ -247,6 +252,9 @@ class PeerUnit:
     """The restore that the unit takes part in, and how far it is: `a1b2 stopped`."""
     has_bad_disk: bool = False
     """Whether the disk of its data takes no more: it is full, or read-only."""
+    repaired_s: int = 0
+    has_low_disk: bool = False
+    lacks_room_for_copy: bool = False
     has_not_started: bool = False
     """Its member tries to start with the present files, and has not come to answer."""
     is_crashing: bool = False
@@ -276,35 +284,8 @@ class DataState(enum.Enum):
     """The storage under it was taken away from a living unit."""
     UNMOUNTED = "unmounted"
     """The directory is there and what was mounted on it is not."""
-    DIVERGED = "diverged"
-    """A majority had another state: the engine stopped, and does not start on it again."""
-
-
-DISK_FULL_BYTES = 64 << 20
-"""With less than one segment of a log left, the next write may fail."""
-DISK_FULL_INODES = 16
-"""A log goes on in new files, and an engine that finds none gives up some of its own."""
-
-
-@frozen
-class Disk:
-    """The file system under the data."""
-
-    total_bytes: int = 0
-    free_bytes: int = 0
-    is_read_only: bool = False
-    sync_p99_ms: int = 0
-    """How long the engine's log syncs took lately, but for the longest in a hundred."""
-    lacks_inodes: bool = False
-    """It takes no further files, however many bytes are free."""
-    is_local: bool = False
-    """It is the machine's own, whatever storage is attached."""
-
-    @property
-    def is_bad(self) -> bool:
-        """Whether it takes no more: it is full, or read-only."""
-        lacks_bytes = bool(self.total_bytes) and self.free_bytes < DISK_FULL_BYTES
-        return self.is_read_only or self.lacks_inodes or lacks_bytes
+    DAMAGED = "damaged"
+    """A member of this cluster that cannot use its data: see `EngineFacts.damage`."""
 
 
 @frozen
@@ -340,6 +321,7 @@ class EngineFacts:
     outlived: str = ""
     """The last rebuild after which a quorum listed the member of this data, on whichever machine."""
     disk: Disk = Disk()
+    usage: Usage = Usage()
     expires_in_days: int | None = None
     """When the first certificate that this unit shows ends."""
     has_related_certificate: bool = False
@@ -347,6 +329,8 @@ class EngineFacts:
     server_names: frozenset[str] = frozenset()
     """The addresses and host names in that certificate."""
     data: DataState = DataState.NEW
+    damage: Damage | None = None
+    repairs: Repairs = Repairs()
     started_with: str = ""
     """Fingerprint of the configuration that the running engine was started with."""
     first_urls: frozenset[str] = frozenset()
@@ -385,6 +369,8 @@ class MemberView:
     """It takes connections and has not answered: its machine is busy, or its process hangs."""
     applied_index: int = 0
     """How far it has applied the log: the most caught-up member is the best heir."""
+    db_size_bytes: int = 0
+    db_in_use_bytes: int = 0
     is_full: bool = False
     """It has no room to write, so it may answer and yet be of no use to a quorum."""
     is_cut_off: bool = False
@@ -566,6 +552,8 @@ class Facts(ModelFacts):
     """The certificate authorities of the charm are committed and readable here."""
     users: tuple[UserSpec, ...] = ()
     users_gone: tuple[str, ...] = ()
+    user_ends_s: Mapping[str, int] = field(default_factory=dict)
+    """When each user's last certificate expires, except those that the charm renews."""
     applications_address: str = ""
     """Where applications on `etcd-client` reach this unit, if that is another address."""
     public_address: str = ""
@@ -586,6 +574,8 @@ class Facts(ModelFacts):
     view: ClusterView | None = None
     reached: frozenset[str] = frozenset()
     """What this unit has just reached: see `PeerUnit.reached`."""
+    diverged: frozenset[MemberId] = frozenset()
+    """The members whose data `check-consistency` found to differ from a majority's."""
     absent_since_s: tuple[tuple[MemberId, int], ...] = ()
     """When this unit first missed the units of these members in goal-state, seconds."""
     now_s: int = 0

@@ -3,13 +3,14 @@
 1. A dying unit decides nothing here, unless a restore or a rebuild needs it: see `leaving`.
 2. A unit whose storage is detached or not mounted starts nothing.
 3. A restore or a rebuild replaces all other decisions.
-4. The engine: a unit starts the data that it has, joins a cluster that exists, or bootstraps one.
+4. The engine: a unit repairs or starts the data that it has, joins a cluster that exists, or bootstraps one.
 5. Restarts, clean-up, users, and what the Juju leader records for the application.
 """
 
 from dataclasses import replace
 
 from etcd_charm.cluster.conditions import Code, Condition
+from etcd_charm.cluster.etcd_space import decide_space
 from etcd_charm.cluster.facts import DataState, Facts, Refresh
 from etcd_charm.cluster.interfaces.access import (
     UNKNOWN,
@@ -18,11 +19,10 @@ from etcd_charm.cluster.interfaces.access import (
     decide_access,
 )
 from etcd_charm.cluster.interfaces.rotation import await_phase, decide_rotation
-from etcd_charm.cluster.members import rebuild, refresh, restore
+from etcd_charm.cluster.members import rebuild, refresh, repair, restore
 from etcd_charm.cluster.members.founding import decide_adoption, decide_claim, decide_founding
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.membership import (
-    decide_diverged,
     decide_for_others,
     decide_foreign,
     decide_join,
@@ -57,6 +57,7 @@ from etcd_charm.cluster.timing import decide_record
 
 WATCH_S = 20
 """A member that restarts is back within this time; a shorter wait would only ask again."""
+NEXT_S = 1
 LEAVING_S = 5
 """No event announces that a leaver is done: Juju reported its departure before."""
 
@@ -89,7 +90,7 @@ def decide(facts: Facts) -> Plan:
     if rebuilding is not None:
         return replace(rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.turn_done)
     plan = _decide_first_build(facts) or hold_misfit(facts, _decide_engine(facts))
-    plan = _add_restart(facts, plan)
+    plan = repair.keep_turn(facts, _add_restart(facts, plan))
     plan = _add_chores(facts, plan)
     plan, access = _add_access(facts, plan)
     plan = _add_watch(facts, plan)
@@ -145,11 +146,11 @@ def _decide_authorities(facts: Facts) -> Plan:
 
 
 def _decide_engine(facts: Facts) -> Plan:
+    if repairing := repair.decide_repair(facts):
+        return repairing
     match facts.engine.data:
         case DataState.OURS:
             return decide_membership(facts)
-        case DataState.DIVERGED:
-            return decide_diverged(facts)
         case DataState.FOREIGN if facts.is_cluster_known:
             return decide_foreign(facts)
         case DataState.FOREIGN:
@@ -203,7 +204,8 @@ def _add_idle_access(facts: Facts, plan: Plan) -> Plan:
 
 def _add_restart(facts: Facts, plan: Plan) -> Plan:
     """Add a wanted restart to a plan that has nothing else to do to the engine."""
-    if plan.steps or plan.blocked or facts.engine.data is not DataState.OURS:
+    is_busy = plan.steps or plan.blocked or plan.restart_wanted
+    if is_busy or facts.engine.data is not DataState.OURS:
         return replace(plan, turn_done=decide_return(facts, RestartDecision()))
     decision = decide_restart(facts)
     turn_done = decide_return(facts, decision)
@@ -223,10 +225,16 @@ def _add_restart(facts: Facts, plan: Plan) -> Plan:
 def _add_chores(facts: Facts, plan: Plan) -> Plan:
     """Add what can wait until nothing else is to be done.
 
-    The copy that a move of the data left behind goes, and leadership goes where it is wanted.
+    Leftover copies and etcd's unused space are freed, and leadership goes where it is wanted.
     """
     if plan.steps or plan.blocked or plan.waiting is not None:
         return plan
+    if finish := repair.decide_finish(facts):
+        return replace(plan, steps=(finish,))
+    if step := decide_space(facts):
+        return replace(
+            plan, steps=(step,), waiting=Waiting("freeing space", WokenBy.TIMER, NEXT_S)
+        )
     is_member = facts.member is not None and facts.member.takes_part
     if facts.engine.has_former_copy and is_member and are_others_healthy(facts):
         return replace(plan, steps=(DropFormerCopy(),))

@@ -74,6 +74,7 @@ class Settings:
     compaction_mode: str = "periodic"
     compaction_retention: str = "1h"
     """History that is kept: a duration, or a number of revisions; 0 keeps all."""
+    early_compaction: bool = True
     tls: bool = True
     """Whether clients speak TLS; members among themselves always do."""
     auth_enabled: bool = True
@@ -111,6 +112,11 @@ class Settings:
         taken = (self.client_port, self.peer_port, self.legacy_port)
         free = (port for port in count(self.metrics_port) if port not in taken)
         return (next(free), next(free))
+
+    @property
+    def compacts_early(self) -> bool:
+        """Whether history gives way when the quota is nearly used up."""
+        return self.early_compaction and int(self.compaction_retention.rstrip("hms")) > 0
 
     @property
     def has_auth(self) -> bool:
@@ -268,6 +274,7 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
         "auto-compaction-retention",
         _text(_RETENTION, "a duration such as 1h or 30m, or a number", none="0"),
     ),
+    ("early_compaction", "early-compaction", _yes_or_no),
     ("tls", "tls", _yes_or_no),
     ("auth_enabled", "auth-enabled", _yes_or_no),
     ("enable_v2", "enable-v2", _yes_or_no),

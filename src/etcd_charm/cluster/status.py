@@ -5,15 +5,17 @@ itself is `waiting`. `active` needs this unit's member to vote, a Raft leader, a
 the list to take part: a cluster that lives on its reserve is not healthy.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from etcd_charm.cluster import usage
 from etcd_charm.cluster.backups.status import list_backup_conditions
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition, Level, Report, render
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
-    Disk,
     Facts,
     MemberView,
     StandbyView,
@@ -21,16 +23,16 @@ from etcd_charm.cluster.facts import (
     name_member,
     number_of,
 )
+from etcd_charm.cluster.interfaces import expiry
 from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
-from etcd_charm.cluster.members import refresh
+from etcd_charm.cluster.members import refresh, repair
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
 from etcd_charm.cluster.members.rebuild import has_failed
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.cluster.steps import Plan
 
-DISK_LOW_PERCENT = 10
 DISK_SLOW_MS = 500
 """As in etcd's own alert rules."""
 
@@ -125,6 +127,9 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
         found.append(code.report(plan.waiting.reason if plan.waiting else str(code)))
     elif facts.engine.is_paused:
         found.append(PAUSED)
+    elif damage := repair.find_damage(facts):
+        reason = plan.waiting.reason if plan.waiting else str(damage)
+        found += [] if plan.blocked else [Code.REPAIRING.report(reason)]
     else:
         found += _list_member(facts, plan)
     return [*found, *list_notes(facts)]
@@ -290,12 +295,13 @@ def describe_bad_disk(disk: Disk) -> str:
 def list_notes(facts: Facts) -> Iterator[Condition]:
     """Yield what an operator should know of a unit, although it keeps no member from serving."""
     disk = facts.engine.disk
-    if disk.total_bytes and disk.free_bytes * 100 < disk.total_bytes * DISK_LOW_PERCENT:
+    if disk.is_low:
         yield Code.DISK_LOW.report(
             f"disk {100 - disk.free_bytes * 100 // disk.total_bytes} % full"
         )
     if disk.sync_p99_ms >= DISK_SLOW_MS:
         yield Code.DISK_SLOW.report(f"slow disk: syncs take {disk.sync_p99_ms / 1000:.1f} s (p99)")
+    yield from usage.list_warnings(facts.engine.usage, facts.settings.quota_bytes)
     days = facts.engine.expires_in_days
     if days is not None and days < facts.settings.warning_days:
         text = "a certificate has expired" if days < 0 else f"certificate ends in {days} d"
@@ -344,7 +350,7 @@ def _list_former(facts: Facts, plan: Plan) -> list[UnitName]:
     waiting = {peer.unit for peer in facts.peers if peer.restart_wanted} & facts.units_alive
     own = {facts.unit} if plan.restart_wanted else set()
     found: list[UnitName] = sorted(waiting | own, key=number_of)
-    return found
+    return [unit for unit in found if unit not in repair.list_repairing(facts, plan)]
 
 
 def describe_app(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report | None:
@@ -358,6 +364,7 @@ def describe_app(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> R
     elif found := _list_cluster(facts, plan):
         found += [
             *refresh.list_app_conditions(facts),
+            *_list_warnings(facts),
             *_list_clients(facts),
             *list_backup_conditions(facts),
         ]
@@ -394,12 +401,38 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
         found.append(describe_standby(view.standby, _say_promote(facts)))
     if not health:
         found.append(Code.HEALTHY.report(describe_tolerance(len(view.voters))))
+        found += _list_zone_risk(facts, view)
+    if repairing := repair.list_repairing(facts, plan):
+        found.append(Code.REPAIRING.report(f"repairing {', '.join(repairing)}"))
     if former := _list_former(facts, plan):
         text = f"{len(former)} still to restart: {', '.join(former)}"
         found.append(Code.CHANGE_PENDING.report(text + _describe_absent_learners(view)))
     if progress := describe_progress(facts):
         found.append(Code.CA_ROTATION.report(progress))
     return found
+
+
+def _list_zone_risk(facts: Facts, view: ClusterView) -> Iterator[Condition]:
+    """Name the zone whose loss would cost the quorum, if the cluster claims to tolerate failures."""
+    zones = {name_member(peer.unit): peer.zone for peer in facts.peers}
+    zones[name_member(facts.unit)] = facts.zone
+    counts = Counter(filter(None, (zones.get(voter.name) for voter in view.voters)))
+    tolerated = (len(view.voters) - 1) // 2
+    for zone, count in counts.most_common(1):
+        if 0 < tolerated < count:
+            text = f"but not the loss of zone {zone} ({count} members)"
+            yield Code.ZONE_AT_RISK.report(text)
+
+
+def _list_warnings(facts: Facts) -> Iterator[Condition]:
+    """Yield early signs of what would stop writes or clients."""
+    yield from usage.list_warnings(facts.engine.usage, facts.settings.quota_bytes)
+    is_low = {peer.unit: peer.has_low_disk for peer in facts.peers}
+    is_low[facts.unit] = facts.engine.disk.is_low
+    if low := [u for u in sorted(facts.units_alive) if is_low.get(u) and u not in facts.bad_disks]:
+        yield Code.DISK_LOW.report(f"disk nearly full on {', '.join(low)}")
+    yield from repair.list_notes(facts)
+    yield from expiry.list_warnings(facts.user_ends_s, facts.now_s, facts.settings.warning_days)
 
 
 def _list_clients(facts: Facts) -> Iterator[Condition]:

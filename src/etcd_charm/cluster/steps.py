@@ -3,6 +3,7 @@
 import enum
 
 from etcd_charm.cluster.conditions import Condition
+from etcd_charm.cluster.damage import Damage
 from etcd_charm.cluster.facts import Access, Claim, MemberId, Rebuild, Refresh, Rotation, Turn
 from etcdwire.data_classes import frozen
 
@@ -87,9 +88,24 @@ class UpdateMember:
 
 @frozen
 class SetDataAside:
-    """Move the data directory out of the way; nothing is ever deleted."""
+    """Move the data directory out of the way."""
 
     reason: str
+    is_repair: bool = False
+    """Only such copies are ever deleted, after a later repair has been verified."""
+
+
+@frozen
+class BeginRepair:
+    """Stop a member that is to be replaced, and count the repair."""
+
+    member_id: MemberId
+    damage: Damage
+
+
+@frozen
+class FinishRepair:
+    """Verify the new member's data, and delete the copies that earlier repairs set aside."""
 
 
 @frozen
@@ -138,6 +154,27 @@ class KeepAccess:
     access: Access
 
 
+@frozen
+class CompactHistory:
+    """Discard the history before a revision, ahead of the configured retention."""
+
+    revision: int
+    in_use_bytes: int
+    """The fullest member's size now, by which the next decision judges the effect."""
+
+
+@frozen
+class Defragment:
+    """Return one member's free pages to its disk."""
+
+    member_id: MemberId
+
+
+@frozen
+class DisarmNoSpace:
+    """Let the cluster accept writes again."""
+
+
 Step = (
     FoundCluster
     | AddLearner
@@ -151,6 +188,8 @@ Step = (
     | RemoveMember
     | UpdateMember
     | SetDataAside
+    | BeginRepair
+    | FinishRepair
     | SwapRestored
     | GiveUpRestore
     | EndLostRestore
@@ -158,6 +197,9 @@ Step = (
     | StopForRebuild
     | ForceAlone
     | KeepAccess
+    | CompactHistory
+    | Defragment
+    | DisarmNoSpace
 )
 
 MEMBERSHIP_STEPS = (AddLearner, Promote, RemoveMember, UpdateMember)

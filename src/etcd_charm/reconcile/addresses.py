@@ -13,6 +13,7 @@ import ops
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.settings import is_host
 from etcd_charm.reconcile.relations import bags
+from etcd_charm.reconcile.relations.endpoints import list_relations
 from etcd_charm.workload.engines.config_files import unbracket
 from etcd_charm.workload.engines.interface import Addresses
 from etcd_charm.workload.machine import host
@@ -39,7 +40,7 @@ def read_addresses(model: ops.Model, shown: Mapping[str, str], public: str) -> A
     public = public or shown.get(bags.PUBLIC, "")
     if public != client and is_host(public):
         own = replace(own, public=public)
-    if not model.relations.get(APPLICATIONS):
+    if not list_relations(model, APPLICATIONS):
         return own
     address, bind = _read_binding(model, APPLICATIONS, shown.get(bags.APPLICATIONS, ""))
     if client in _list_addresses(_find_network(model, APPLICATIONS)):

@@ -1,6 +1,7 @@
 """Gathering facts from Juju at the start of a hook. Read-only."""
 
 import contextlib
+import datetime as dt
 import os
 from collections.abc import Mapping
 from dataclasses import replace
@@ -23,11 +24,13 @@ from etcd_charm.cluster.interfaces.access import (
     ALL_KEYS,
     ROOT,
     is_on,
+    is_reserved,
     knows_users,
     list_users,
     must_serve_tls,
 )
 from etcd_charm.cluster.interfaces.client_grants import ClientRequest, list_limited_users
+from etcd_charm.cluster.interfaces.expiry import find_last_ends
 from etcd_charm.cluster.settings import (
     Option,
     Problem,
@@ -41,7 +44,11 @@ from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.backups import find_key_problem, find_relation
 from etcd_charm.reconcile.relations.client_requests import read_requests
-from etcd_charm.reconcile.relations.endpoints import find_peer_relation
+from etcd_charm.reconcile.relations.endpoints import (
+    find_only_relation,
+    find_peer_relation,
+    list_relations,
+)
 from etcd_charm.reconcile.relations.following import read_followed
 from etcd_charm.workload.certificates import (
     find_clock_problem,
@@ -50,6 +57,7 @@ from etcd_charm.workload.certificates import (
     is_answer,
     is_pair,
     keep_certificates,
+    read_end,
     read_fingerprint,
     read_fingerprints,
     rewrite_key,
@@ -226,6 +234,14 @@ class JujuFacts(ModelFacts):
         return list_users(self.consumers, issued, list_limited_users(self.grants))
 
     @property
+    def user_ends_s(self) -> dict[str, int]:
+        """When each user's last certificate expires. The charm renews those of `db` and `proxy`."""
+        handed_out = (entry for entry in self.issued if not is_reserved(entry.cn))
+        ends = [(entry.cn, dt.datetime.fromisoformat(entry.ends)) for entry in handed_out]
+        ends += [(grant.user, read_end(grant.certificate)) for grant in self.grants]
+        return find_last_ends((user, int(end.timestamp())) for user, end in ends)
+
+    @property
     def users_gone(self) -> tuple[str, ...]:
         """The users whose every certificate was revoked, or whose application is gone."""
         present = {user.name for user in self.users}
@@ -290,7 +306,7 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         peers=peers,
         leavers=leavers,
         authorities=credentials.load_authorities(charm.model, bag) if bag else None,
-        is_authority_related=charm.model.get_relation(CERTIFICATES) is not None,
+        is_authority_related=find_only_relation(charm.model, CERTIFICATES) is not None,
         related_server=related,
         related_ca=ca,
         server_authorities=_join_authorities(own, ca, (*peers, *leavers)),
@@ -453,7 +469,7 @@ def read_storage(model: ops.Model) -> Path | None:
 
 
 def _bags_of_authority(charm: ops.CharmBase) -> list[Mapping[str, str]]:
-    relation = charm.model.get_relation(CERTIFICATES)
+    relation = find_only_relation(charm.model, CERTIFICATES)
     if relation is None:
         return []
     return [relation.data[unit] for unit in sorted(relation.units, key=lambda unit: unit.name)]
@@ -461,7 +477,7 @@ def _bags_of_authority(charm: ops.CharmBase) -> list[Mapping[str, str]]:
 
 def _read_requests(charm: ops.CharmBase) -> tuple[str, ...]:
     """Return the certificate requests that this unit shows."""
-    relation = charm.model.get_relation(CERTIFICATES)
+    relation = find_only_relation(charm.model, CERTIFICATES)
     if relation is None:
         return ()
     return tls.decode_requests(relation.data[charm.unit].get(tls.REQUESTS, ""))
@@ -473,8 +489,8 @@ def _list_consumers(charm: ops.CharmBase, bag: Mapping[str, str]) -> tuple[str, 
     relations = [
         relation
         for endpoint in CONSUMER_ENDPOINTS
-        for relation in charm.model.relations[endpoint]
-        if relation.active and str(relation.id) in made
+        for relation in list_relations(charm.model, endpoint)
+        if str(relation.id) in made
     ]
     return tuple(sorted(credentials.name_consumer(relation) for relation in relations))
 
@@ -483,7 +499,7 @@ def _read_answer(
     charm: ops.CharmBase, address: str, reader: Reader
 ) -> tuple[tls.ServerMaterial | None, str]:
     """Return the related authority's answer to this unit, or why there is none to be used."""
-    relation = charm.model.get_relation(CERTIFICATES)
+    relation = find_only_relation(charm.model, CERTIFICATES)
     requests = _read_requests(charm)
     answer, refusal = None, ""
     if relation is not None and requests:

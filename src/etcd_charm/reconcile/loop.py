@@ -9,7 +9,7 @@ import errno
 import logging
 import secrets
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields, replace
 
 import ops
@@ -17,12 +17,20 @@ import ops
 from etcd_charm.cluster import status
 from etcd_charm.cluster.conditions import Code, Condition, Report, render
 from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
-from etcd_charm.cluster.facts import Facts, ModelFacts, RestoreState, UnitName, name_member
+from etcd_charm.cluster.facts import (
+    Facts,
+    MemberId,
+    ModelFacts,
+    RestoreState,
+    UnitName,
+    name_member,
+)
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.members.rebuild import find_outlived
+from etcd_charm.cluster.members.refresh import find_version_being_replaced
 from etcd_charm.cluster.members.restore import decide_outcome
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.schedule import choose_wake
@@ -36,7 +44,7 @@ from etcd_charm.cluster.steps import (
     WokenBy,
 )
 from etcd_charm.reconcile.gather import JujuFacts, gather
-from etcd_charm.reconcile.goal_state import DYING, GoalState
+from etcd_charm.reconcile.goal_state import DYING, GoalState, PeerGoalState
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
     catch_up,
@@ -206,6 +214,11 @@ class Reconciler:
         """Have a timer run another hook of this unit, at the latest after so many seconds."""
         self._workload.schedule_wake(self.unit, after_s, reason)
 
+    def report_diverged(self, members: Iterable[MemberId]) -> None:
+        """Tell the units of these members, this one included, to replace them."""
+        self._publisher.write_diverged(members)
+        self.wake("members were compared")
+
     def wake_peers(self, reason: str) -> None:
         """Give all other units a hook, for a change of the cluster that no databag shows."""
         self._publisher.write_nonce(f"{reason} {secrets.token_hex(4)}")
@@ -291,7 +304,10 @@ class Reconciler:
         self._workload.check_requests()
         facts = self.observe(juju, prepared)
         facts, plan = self._carry_out(juju, prepared, facts, decide(facts))
-        self._charm.unit.set_workload_version(self._workload.read_version(juju.settings.engine))
+        version = find_version_being_replaced(facts)
+        self._charm.unit.set_workload_version(
+            version or self._workload.read_version(juju.settings.engine)
+        )
         if waiting := request_bucket(self._charm, facts.now_s):
             self._waits.append(waiting)
         if prepared is not None:
@@ -449,11 +465,13 @@ class Reconciler:
             is_to_follow=juju.followed is not None,
             users=juju.users,
             users_gone=juju.users_gone,
+            user_ends_s=juju.user_ends_s,
             applications_address=juju.addresses.applications,
             public_address=public if public in engine.server_names else "",
             engine=engine,
             wanted=prepared.fingerprint if prepared else "",
             view=view,
+            diverged=self._publisher.read_diverged(),
             absent_since_s=self._workload.load_absences(),
             now_s=int(time.time()),
             fresh_token=make_token(),
@@ -464,9 +482,12 @@ class Reconciler:
         full = set(map(name_member, (*facts.bad_disks, *leaving)))
         return replace(facts, view=view.mark_full(full)) if view and full else facts
 
-    def read_juju(self) -> JujuFacts:
+    def read_juju(self, *, needs_goal_state: bool = True) -> JujuFacts:
         """Return what Juju says, for actions and teardown hooks."""
-        return gather(self._charm, self._goal_state, self._workload)
+        units = self._goal_state
+        if not needs_goal_state:
+            units = PeerGoalState(units, self._charm.model)
+        return gather(self._charm, units, self._workload)
 
     def _fetch_supplies(self, juju: JujuFacts) -> Supplies:
         """Return the attached programs of the engine."""

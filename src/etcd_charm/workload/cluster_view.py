@@ -292,6 +292,8 @@ def _view_member(member: Member, said: Mapping[str, _Said], best: _Said) -> Memb
         # A learner of etcd reads through no quorum, however well it follows.
         is_cut_off=is_itself and best.is_current and not (own.is_current or member.is_learner),
         applied_index=status.raft_applied_index if status is not None and is_itself else 0,
+        db_size_bytes=status.db_size_bytes if status is not None and is_itself else 0,
+        db_in_use_bytes=status.db_size_in_use_bytes if status is not None and is_itself else 0,
     )
 
 

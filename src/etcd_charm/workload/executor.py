@@ -7,13 +7,11 @@ same hook.
 
 import datetime as dt
 import hashlib
-import json
 import logging
-import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import asdict, astuple, replace
+from dataclasses import astuple, replace
 from functools import partial
 from pathlib import Path
 
@@ -22,7 +20,6 @@ from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
-    DataState,
     EngineFacts,
     LogPosition,
     MemberId,
@@ -32,8 +29,13 @@ from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
+    BeginRepair,
+    CompactHistory,
+    Defragment,
+    DisarmNoSpace,
     DropFormerCopy,
     EndLostRestore,
+    FinishRepair,
     ForceAlone,
     FoundCluster,
     GiveUpRestore,
@@ -52,7 +54,18 @@ from etcd_charm.cluster.steps import (
     UpdateMember,
     UpgradeMember,
 )
-from etcd_charm.workload import cluster_view, internal_errors, moves, trial
+from etcd_charm.workload import (
+    cluster_view,
+    internal_errors,
+    member_metrics,
+    moves,
+    preflight,
+    rebuild,
+    removal,
+    repair,
+    space,
+    trial,
+)
 from etcd_charm.workload.admin import Admin, order_urls
 from etcd_charm.workload.archives import service as archiving
 from etcd_charm.workload.backups import restoring, schedule, snapshots, v2_keys
@@ -76,10 +89,17 @@ from etcd_charm.workload.engines.interface import (
 )
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
-from etcd_charm.workload.machine import charm_metrics, debug_bundle, host, listeners, occupancy
+from etcd_charm.workload.machine import (
+    charm_metrics,
+    damage_file,
+    debug_bundle,
+    host,
+    listeners,
+    occupancy,
+)
 from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
-from etcd_charm.workload.machine.storage import DATA, DataDirectory
+from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.notes import Notes
 from etcd_charm.workload.upkeep import Upkeep
 
@@ -230,10 +250,13 @@ class LocalWorkload(Notes):
         start = self._service.judge_start() if is_running and not is_ready else None
         report, upgrade = restoring.read_report(memory), trial.read_upgrade(self._machine)
         version = upgrade.staged_version if is_running else upgrade.current_version
+        is_crashing = start is service.Start.CRASHED
+        data, damage = repair.inspect_data(self._machine, token, storage, is_crashing=is_crashing)
+        metrics = member_metrics.fetch(memory.serving_url if is_running else "", self._admin.tls)
         return EngineFacts(
             is_running=is_running,
             is_ready=is_ready,
-            is_crashing=start is service.Start.CRASHED,
+            is_crashing=is_crashing,
             is_stuck=start is service.Start.STUCK,
             internal_error=memory.internal_error if is_ready else "",
             upgrade=upgrade,
@@ -248,12 +271,15 @@ class LocalWorkload(Notes):
             outlived=self._data.read_outlived(storage),
             disk=replace(
                 self._data.read_disk(storage),
-                sync_p99_ms=sync_times.measure(self._memory, self._admin.tls) if is_running else 0,
+                sync_p99_ms=sync_times.measure(self._memory, metrics) if is_running else 0,
             ),
+            usage=space.measure(self._memory, metrics),
             expires_in_days=self._keys.read_days_left(dt.datetime.now(dt.timezone.utc)),
             has_related_certificate=bool(self._keys.read_related_authority()),
             server_names=self._keys.read_server_names(),
-            data=self._data.read_state(token, storage),
+            data=data,
+            damage=damage,
+            repairs=repair.read_history(memory),
             started_with=memory.started_with,
             first_urls=memory.first_start.urls if memory.first_start else frozenset(),
             founded_token=memory.founded_token,
@@ -317,11 +343,18 @@ class LocalWorkload(Notes):
                 self._admin.update(urls, member_id, peer_url)
             case SetDataAside():
                 self._service.stop()
-                self._data.set_aside(self._storage)
+                self._data.set_aside(self._storage, is_repair=step.is_repair)
+            case BeginRepair() if view is not None:
+                self._hand_over_before_restart(view)
+                repair.begin(self._machine, step)
+            case FinishRepair() if view is not None:
+                repair.finish(self._machine, self.maintenance, view, self._desired.member_name)
+            case CompactHistory() | Defragment() | DisarmNoSpace() if view is not None:
+                space.reclaim(self._memory, self.maintenance, step, view)
             case DropFormerCopy():
                 self._data.drop_former()
             case StopForRebuild(rebuild_id):
-                self._stop_for_rebuild(rebuild_id)
+                rebuild.stop(self._machine, rebuild_id, self._desired.token, self._storage)
             case ForceAlone(rebuild_id):
                 self._force_alone(rebuild_id)
             case KeepAccess(access):
@@ -403,13 +436,14 @@ class LocalWorkload(Notes):
         self._memory.demand_room()
         failure = ""
         if step.is_checked and not trial.is_under_way(self._machine):
-            failure = trial.run_preflight(self._machine, self._desired.settings)
+            failure = preflight.run_preflight(self._machine, self._desired.settings)
         if failure:
             failure = f"pre-flight test: {failure}"
         elif self._service.is_running():
             failure = self._try_staged(step, view)
         else:
             self._engine.builds.activate()
+            damage_file.forget(self._paths.data)
         if failure:
             logger.error("the engine %s has failed: %s", staged, failure)
         self._memory.change(failed_build=staged, failed_attempt=step.attempt, failure=failure)
@@ -457,34 +491,6 @@ class LocalWorkload(Notes):
             self.hand_over(own.client_urls[0], heir.member_id)
         except Retry:
             return  # the restart itself then costs an election, which the cluster survives
-
-    def _stop_for_rebuild(self, rebuild_id: str) -> None:
-        self._service.stop()
-        position = self._read_position()
-        self._memory.change(
-            rebuild_id=rebuild_id,
-            rebuild_state=RebuildState.STOPPED.value,
-            log_term=position.term,
-            log_index=position.index,
-            stopped_for=(*self._memory.load().stopped_for, rebuild_id),
-        )
-
-    def _read_position(self) -> LogPosition:
-        """Return where the log ends.
-
-        Raises:
-            NeedsOperator: it cannot be read. It may have writes that no other log has.
-        """
-        data = self._data.choose_home(self._storage) / DATA  # not linked before its first start
-        try:
-            return self._engine.read_position(data)
-        except host.ProgramFailed as error:
-            if self._data.read_state(self._desired.token, self._storage) is not DataState.OURS:
-                return LogPosition()
-            raise NeedsOperator(
-                "the rebuild waits for this unit's log, which may be the most recent and cannot be "
-                f"read: repair it, or move the files of {data} away to go on without it ({error})"
-            ) from error
 
     def _force_alone(self, rebuild_id: str) -> None:
         self._data.take_up(self._storage)
@@ -537,14 +543,8 @@ class LocalWorkload(Notes):
         return Upkeep(self._admin, self._paths.engine / "bin/raftkvctl")
 
     def pack_debug(self, path: Path, texts: Mapping[str, str]) -> None:
-        memory = replace(self._memory.load(), restore=None, bucket_asked="")
-        files = {**texts, "memory.json": json.dumps(asdict(memory), indent=1)}
-        self.write_private(
-            path,
-            lambda target: debug_bundle.pack_bundle(
-                target, self._paths, self._engine.service, files
-            ),
-        )
+        pack = partial(debug_bundle.pack_bundle, self._paths, self._engine.service, texts)
+        self.write_private(path, pack)
 
     def adopt_data(self, token: str, storage: Path | None) -> None:
         home = self._data.choose_home(storage)
@@ -559,27 +559,7 @@ class LocalWorkload(Notes):
         self._keys.replace_lapsed(wanted, dt.datetime.now(dt.timezone.utc))
 
     def remove(self, unit: str) -> None:
-        self._service.stop()
-        service.cancel_wakes(unit)
-        schedule.keep_timer(self._paths, unit, "")
-        charm_metrics.keep_page(self._paths, unit, 0, {})
-        archiving.end(self._paths, unit, brings_rest=False)
-        for name in (self._engine.service, service.WATCH):
-            self._paths.find_unit_file(name).unlink(missing_ok=True)
-        trial.end(self._machine)
-        service.reload_units()
-        for directory in (self._paths.tls, self._paths.admin):
-            shutil.rmtree(directory, ignore_errors=True)
-        self._data.leave_local()
-        for file in (
-            self._paths.memory,
-            self._paths.config,
-            self._paths.occupant,
-            self._paths.options_seen,
-            self._paths.audit_rotation,
-            self._paths.needrestart,
-        ):
-            file.unlink(missing_ok=True)
+        removal.remove_unit(self._machine, unit)
 
     def note_outlived(self, rebuild_id: str) -> None:
         self._data.note_outlived(self._storage, rebuild_id)
@@ -676,12 +656,15 @@ class LocalWorkload(Notes):
     def read_revision(self, urls: Sequence[str]) -> int:
         return self._admin.read_revision(urls)
 
-    def show_metrics(self, unit: str, port: int, backups: BackupSummary) -> None:
+    def show_metrics(
+        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
+    ) -> None:
         figures: dict[str, int] = {}
         if port:
             end = self._keys.read_first_end(dt.datetime.now(dt.timezone.utc))
             since_s = schedule.read_since(self._paths, unit)
             figures = charm_metrics.list_figures(end, backups, since_s)
+            figures |= charm_metrics.list_user_figures(user_ends_s)
         charm_metrics.keep_page(self._paths, unit, port, figures)
 
     def write_private(self, path: Path, write: Callable[[Path], None]) -> None:

@@ -5,12 +5,11 @@ engine, and change no key and no revision.
 """
 
 import contextlib
-import http.client
 import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from etcd_charm.workload.backups.v2_keys import connect
+from etcd_charm.workload import member_metrics
 from etcdwire import messages
 from etcdwire.data_classes import frozen
 from etcdwire.errors import Code
@@ -70,6 +69,10 @@ _SCRATCH: Final[Mapping[str, Probe]] = {
     "watch": lambda client: _watch(client, start_revision=1),
     "lease": _lease,
 }
+_RECOVERED: Final[Mapping[str, Probe]] = {
+    "get": lambda client: client.get(KEY) == b"2",
+    "put": lambda client: client.put(KEY, b"2"),
+}
 _READS: Final[Mapping[str, Probe]] = {"get": lambda client: client.get(KEY), "watch": _watch}
 _WRITES: Final[Mapping[str, Probe]] = {
     "put": _put_nothing,
@@ -88,6 +91,11 @@ def has_leader(url: str) -> bool:
 def exercise(url: str) -> Fault | None:
     """Write and read on a scratch member, which has to get everything right."""
     return _run(url, None, _SCRATCH, may_refuse=False)
+
+
+def read_back(url: str) -> Fault | None:
+    """Check that a restarted scratch member has what `exercise` wrote, and still accepts writes."""
+    return _run(url, None, _RECOVERED, may_refuse=False)
 
 
 def check_member(url: str, tls: ClientTLS, *, takes_writes: bool) -> Fault | None:
@@ -113,10 +121,5 @@ def _run(
 
 def count_internal_errors(url: str, tls: ClientTLS) -> int | None:
     """Return how many requests a member has failed so since its start; `None` if it does not say."""
-    try:
-        with contextlib.closing(connect(url, tls, CALL_S)) as connection:
-            connection.request("GET", "/metrics")
-            text = connection.getresponse().read()
-    except (OSError, http.client.HTTPException):
-        return None
-    return int(sum(map(float, _INTERNAL_ERRORS.findall(text))))
+    metrics = member_metrics.fetch(url, tls)
+    return int(sum(map(float, _INTERNAL_ERRORS.findall(metrics)))) if metrics else None

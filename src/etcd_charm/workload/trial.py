@@ -1,32 +1,28 @@
-"""Trying the staged engine: first on a scratch directory, then as this unit's member.
+"""Trying the staged engine as this unit's member, once it has passed `preflight`.
 
 The member on trial is started by a drop-in below /run, so a reboot at any moment brings back the current
 engine with the configuration that it had. The whole trial lies within one hook and one turn to restart.
 """
 
-import json
 import time
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import Upgrade
-from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload import probes
-from etcd_charm.workload.backups.restoring import Machine, find_ports, open_scratch_folder
+from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.builds import read_version
 from etcd_charm.workload.engines.config_files import Rendered
 from etcd_charm.workload.engines.interface import Engine, Supplies
 from etcd_charm.workload.engines.service import Start
-from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine import damage_file, host
 from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import USER
 from etcdwire.data_classes import frozen
 
-SCRATCH_START_S: Final = 60.0
 START_S: Final = 90.0
 START_S_PER_GIB: Final = 120.0
 """A member reads its data before it serves, maybe from a slow disk."""
@@ -76,38 +72,8 @@ def read_upgrade(machine: Machine) -> Upgrade:
         is_on_trial=is_under_way(machine),
         failure=memory.failure if has_failed else "",
         attempt=memory.failed_attempt if has_failed else 0,
+        is_rollback=builds.is_rollback,
     )
-
-
-def run_preflight(machine: Machine, settings: Settings) -> str:
-    """Run the staged engine as a cluster of one on loopback; return what is wrong with it."""
-    engine = machine.engine.as_staged()
-    client_url, peer_url = (f"http://127.0.0.1:{port}" for port in find_ports(2))
-    with open_scratch_folder(machine.paths.var) as folder:
-        config = {
-            "name": "preflight",
-            "data-dir": str(folder / "data"),
-            "listen-client-urls": client_url,
-            "advertise-client-urls": client_url,
-            "listen-peer-urls": peer_url,
-            "initial-advertise-peer-urls": peer_url,
-            "initial-cluster": f"preflight={peer_url}",
-            "log-level": "warn",
-            **engine.list_options(replace(settings, audit_log="off")),
-        }
-        file, log = folder / "preflight.yml", folder / "log"
-        file.write_text(json.dumps(config))
-        command = [str(engine.program), "--config-file", str(file)]
-        with host.run_beside(command, log, engine.environment, stop_s=probes.CALL_S) as is_alive:
-            deadline_s = time.monotonic() + SCRATCH_START_S
-            while not probes.has_leader(client_url):
-                if not is_alive():
-                    reason = service.find_reason(log.read_text(errors="replace"))
-                    return f"it does not start: {reason[: service.LAST_WORDS_CHARS]}"
-                if time.monotonic() >= deadline_s:
-                    return f"it does not answer within {SCRATCH_START_S:.0f} s"
-                time.sleep(service.POLL_S)
-            return str(probes.exercise(client_url) or "")
 
 
 def begin(machine: Machine, files: Rendered, staged_config: str) -> None:
@@ -139,7 +105,7 @@ def end(machine: Machine) -> None:
 def judge(machine: Machine, url: str, *, must_serve: bool, takes_writes: bool) -> Verdict:
     """Restart the member, and see whether it stays up and serves at a URL."""
     wait_s = _estimate_start_s(machine.paths.data) if must_serve else service.START_WAIT_S
-    start = machine.service.restart_once(wait_s)
+    start = _restart(machine, wait_s)
     if start is Start.CRASHED:
         return Verdict(
             f"it does not start: {machine.service.read_last_words()}", has_started=False
@@ -163,7 +129,13 @@ def judge(machine: Machine, url: str, *, must_serve: bool, takes_writes: bool) -
 def go_back(machine: Machine) -> bool:
     """Restart the member with the current engine; return whether that takes the data."""
     end(machine)
-    return machine.service.restart_once(_estimate_start_s(machine.paths.data)) is not Start.CRASHED
+    return _restart(machine, _estimate_start_s(machine.paths.data)) is not Start.CRASHED
+
+
+def _restart(machine: Machine, wait_s: float) -> Start:
+    host.stop_service(machine.engine.service)
+    damage_file.forget(machine.paths.data)
+    return machine.service.restart_once(wait_s)
 
 
 def _estimate_start_s(data: Path) -> float:

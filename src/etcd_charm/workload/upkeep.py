@@ -97,11 +97,13 @@ class Upkeep(Maintenance):
         assert isinstance(done, tuple)
         return done
 
-    def disarm_alarms(self, urls: Sequence[str]) -> int:
+    def disarm_alarms(self, urls: Sequence[str], *, only_nospace: bool = False) -> int:
 
         def ask(client: Client) -> int:
             path = b"/etcdserverpb.Maintenance/Alarm"
             raised = client.call(path, messages.AlarmRequest(), messages.AlarmResponse).alarms
+            if only_nospace:
+                raised = [one for one in raised if one.alarm == messages.AlarmType.NOSPACE]
             for alarm in raised:
                 request = messages.AlarmRequest(
                     messages.AlarmAction.DEACTIVATE, alarm.memberID, alarm.alarm

@@ -10,6 +10,7 @@ from tests.integration.etcd.stories import Keys, wait_healthy
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 OPTIONS = {
+    "early-compaction": False,
     "quota": "16M",
     "snapshot_count": "100",
     "auto-compaction-mode": "revision",

@@ -29,15 +29,19 @@ from tests.kit.writer import ContinuousWriter
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 
 AS_MEMBER = "'etcd.conf.yml' in ' '.join(__import__('sys').argv)"
+RESTARTS = (
+    "(p := __import__('pathlib').Path(__import__('sys').argv[-1] + '.ran')).exists() or p.touch()"
+)
 PUT = ("raftkv/api/v3/kv.py", "put")
 DEFECTS = {
     "sound": (*PUT, "pass"),
     "raises": (*PUT, "raise KeyError"),
     "fails": (*PUT, f"if {AS_MEMBER}: raise KeyError"),
     "hangs": (*PUT, f"if {AS_MEMBER}: __import__('time').sleep(10**6)"),
+    "forgets": ("raftkv/__main__.py", "main", f"if {RESTARTS}: raise SystemExit('out of order')"),
     "crashes": ("raftkv/__main__.py", "main", f"if {AS_MEMBER}: raise SystemExit('out of order')"),
 }
-"""A file, a function, and the line that it begins with. Only `raises` fails the pre-flight test."""
+"""A file, a function, and the line that it begins with. `raises` and `forgets` fail the pre-flight test."""
 
 
 def rewrite(archive: bytes, change: Callable[[str, bytes], bytes]) -> bytes:
@@ -188,6 +192,8 @@ def test_three_units_outlive_broken_engines_and_reboots(tmp_path):
 def test_one_unit_rolls_back_and_notices_internal_errors(tmp_path):
     with deploy(make_charm(tmp_path, "sound"), 1, tmp_path) as story:
         juju, sound = story.juju, f"{VERSION}+sound"
+        juju.cli("attach-resource", "etcd", f"raftkv={make_bundle(tmp_path, 'forgets')}")
+        story.wait("blocked", "pre-flight test: after a crash, it does not start: out of order")
         for defect in ("crashes", "fails"):
             juju.cli("attach-resource", "etcd", f"raftkv={make_bundle(tmp_path, defect)}")
             story.wait("blocked", f"upgrade to {VERSION}+{defect} failed")

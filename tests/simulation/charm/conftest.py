@@ -6,7 +6,7 @@ from tests.unit.etcd_charm.conftest import rsa_pool
 
 __all__ = ["rsa_pool"]
 
-TOLD_WHOLE = ("test_restarted_agents.py", "test_upgrades.py")
+TOLD_WHOLE = ("test_restarted_agents.py", "test_upgrades.py", "test_repairs.py")
 _TOLD = pytest.StashKey[set[str]]()
 
 

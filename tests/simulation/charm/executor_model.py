@@ -16,11 +16,11 @@ from unittest import mock
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, MemberView
-from etcd_charm.workload import executor, probes
-from etcd_charm.workload.engines import sync_times
+from etcd_charm.workload import executor, member_metrics, probes
+from etcd_charm.workload.engines.interface import Fingerprint
 from etcd_charm.workload.machine import host, listeners
 from tests.simulation.charm.cluster_model import Cluster
-from tests.simulation.charm.fake_systemd import FakeSystemd, read_defect
+from tests.simulation.charm.fake_systemd import WRONG_VALUE, FakeSystemd, read_defect
 from tests.simulation.charm.whole_model import Agent, Fault, WholeModel, describe
 from tests.unit.etcd_charm.test_workload_files import write_wheel
 
@@ -39,7 +39,7 @@ class PowerLoss(BaseException):
 
 
 class FakeApi:
-    """The cluster as `workload.admin.Admin` reaches it."""
+    """The cluster as `Admin` and `Upkeep` reach it."""
 
     tls = None
 
@@ -67,6 +67,16 @@ class FakeApi:
     def promote_within(self, urls: Sequence[str], member_id: MemberId, wait_s: int) -> None:
         self._reach(urls).promote(member_id)
 
+    def remove(self, urls: Sequence[str], member_id: MemberId) -> None:
+        self._reach(urls).remove(member_id)
+
+    def read_revision(self, url: str) -> int:
+        return self._reach([url]).revision
+
+    def hash_data(self, url: str, revision: int) -> Fingerprint:
+        (machine,) = (one for one in self._model.machines if one.actor.client_url == url)
+        return Fingerprint(revision + (machine.paths.data / WRONG_VALUE).exists(), 0)
+
     def keep_access(self, urls: Sequence[str], access: Access) -> None:
         self._reach(urls).keep_auth(enabled=access.is_enabled)
 
@@ -89,6 +99,7 @@ class ExecutorModel(WholeModel):
         self.here: FakeSystemd | None = None
         """The machine whose hook runs."""
         self.scratch_defect = ""
+        self.free_bytes = 1 << 39
         self.loses_power: Callable[[], bool] = lambda: False
         """Asked whenever a hook waits."""
 
@@ -98,7 +109,6 @@ class ExecutorModel(WholeModel):
 
     def patch(self) -> ExitStack:
         stack = super().patch()
-        room = SimpleNamespace(total=1 << 40, free=1 << 39)
         for owner, name, fake in (
             (host, "run_program", lambda words, **_: self.here.run(words)),
             (host, "stop_service", self._stop_service),
@@ -107,11 +117,13 @@ class ExecutorModel(WholeModel):
             (host, "maps_replaced_code", lambda pid: pid == "1"),
             (host, "runs_from", lambda _: False),
             (listeners, "list_taken", frozenset),
-            (shutil, "disk_usage", lambda _: room),
+            (shutil, "disk_usage", lambda _: SimpleNamespace(total=1 << 40, free=self.free_bytes)),
             (executor, "Admin", lambda _: FakeApi(self)),
-            (sync_times, "measure", lambda *_: 0),
+            (executor, "Upkeep", lambda *_: FakeApi(self)),
+            (member_metrics, "fetch", lambda *_: b""),
             (probes, "has_leader", lambda _: self.scratch_defect not in ("crashes", "hangs")),
             (probes, "exercise", lambda _: FAULTS.get(self.scratch_defect)),
+            (probes, "read_back", lambda _: None),
             (probes, "check_member", self._check_member),
             (probes, "count_internal_errors", lambda *_: self.here.internal_errors),
         ):
@@ -139,6 +151,10 @@ class ExecutorModel(WholeModel):
     @contextmanager
     def _run_scratch(self, command: Sequence[str], log: Path, *_: Any, **__: Any) -> Iterator[Any]:
         self.scratch_defect = read_defect(command[0], is_member=False)
+        data = log.with_name("data")
+        if self.scratch_defect == "forgets" and data.exists():
+            self.scratch_defect = "crashes"
+        data.mkdir(exist_ok=True)
         log.write_text("out of order")
         yield lambda: self.scratch_defect != "crashes"
 
@@ -191,6 +207,13 @@ class ExecutorModel(WholeModel):
             agent.machine.boot()
             self.run_hook(agent, "start")
             self.now_s += 20
+
+    def reboot_one(self, agent: Agent) -> None:
+        """Cut the power of one machine; the others' watches notice."""
+        agent.machine.stop()
+        agent.machine.boot()
+        agent.due.append("start")
+        self._notify(agent.actor.name, "update_status")
 
     def rest(self) -> None:
         """Run hooks until nothing is due, and no timer is near."""

@@ -1,7 +1,7 @@
 """One machine's systemd, and the process that it starts from the files which the charm has written.
 
 An engine's version says how it behaves: `0.3.0+crashes` ends at every start. With `.late` at its end it
-works on a scratch directory, and misbehaves only as a member.
+works on a scratch directory, and misbehaves only as a member. `+forgets` cannot start on its own data.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from etcd_charm.cluster.facts import MemberId
 from etcd_charm.workload.engines.builds import read_version
 from etcd_charm.workload.machine.paths import Paths
 from tests.simulation.charm.cluster_model import Cluster
+from tests.simulation.charm.whole_model import Fault
 from tests.unit.etcd_charm.conftest import ROOT
 
 if TYPE_CHECKING:
@@ -31,6 +32,10 @@ FATAL_LIMIT = f"MemoryMax={129 << 20}"
 """No member starts with so little memory."""
 MIGRATED = "migrated"
 """In the data: an engine has changed its format, and only that engine reads it."""
+FAULT = "member/fault"
+"""In the data: the reason for which the engine will refuse it."""
+WRONG_VALUE = "member/wrong-value"
+"""In the data: a difference that only a comparison of hashes finds."""
 
 
 def read_defect(program: str, *, is_member: bool) -> str:
@@ -110,6 +115,9 @@ class FakeSystemd:
         program, file = re.findall(
             r"^ExecStart=(\S+) --config-file (\S+)$", self.loaded, re.MULTILINE
         )[-1]
+        needed = re.search(r"^ConditionDirectoryNotEmpty=(.*)$", self.loaded, re.MULTILINE)
+        if needed and not any(Path(needed[1]).glob("*")):
+            return
         self.config = yaml.load(Path(file).read_text(), yaml.CSafeLoader)
         self.version = read_version(Path(program).parents[1])
         self.defect = read_defect(program, is_member=True)
@@ -118,20 +126,32 @@ class FakeSystemd:
         if self.defect == "migrates":
             migrated.touch()
             self.defect = "fails"
+        elif (self.paths.data / FAULT).exists():
+            self.find_fault()
         elif migrated.exists() or FATAL_LIMIT in self.loaded:
             self.defect = "crashes"
         if self.defect not in ("crashes", "hangs"):
             self._serve()
 
+    def find_fault(self) -> None:
+        """Stop as raftkvd does when it finds a fault in its data, and leave the reason."""
+        record = {"version": 1, "reason": (self.paths.data / FAULT).read_text(), "detail": "test"}
+        (self.paths.data / "member/needs-repair").write_text(json.dumps(record))
+        self.model.stop(self.actor)
+        self.defect, self.was_ready = "crashes", False
+
     def _serve(self) -> None:
         """Be the member of the data, or become one as the configuration says."""
-        actor, config, data = self.actor, self.config, self.paths.data / "member"
+        actor, config, data = self.actor, self.config, self.paths.data / "member/wal/id"
         name, url = str(config["name"]), str(config["initial-advertise-peer-urls"])
         if not data.exists():
             if config["initial-cluster-state"] == "new":
                 self.model.clusters.append(Cluster(cluster_id=len(self.model.clusters) + 1))
                 self.model.clusters[-1].found(name, url)
             (own,) = (m for m in self.model.clusters[-1].members.values() if m.peer_url == url)
+            if own.name and config["initial-cluster-state"] != "new":
+                raise Fault(f"{name} has voted before, and starts on empty data")
+            data.parent.mkdir(parents=True)
             data.write_text(str(own.member_id))
             actor.data_token = str(config["initial-cluster-token"])
         actor.cluster, actor.member_id = self.model.clusters[-1], MemberId(int(data.read_text()))

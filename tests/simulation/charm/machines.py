@@ -33,6 +33,7 @@ from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
+    BeginRepair,
     EndLostRestore,
     ForceAlone,
     FoundCluster,
@@ -300,7 +301,7 @@ class Machines:
                 unit.cluster, unit.member_id, unit.started_with = None, NO_MEMBER, ""
             case KeepAccess(access):
                 self._need(cluster).keep_auth(enabled=access.is_enabled)
-            case StopMember():
+            case StopMember() | BeginRepair():
                 self._stop_engine(unit)
             case StopForRebuild(rebuild_id):
                 self._stop_engine(unit)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from etcd_charm.workload.engines.builds import read_version
 from tests.simulation.charm.executor_model import GOOD, ExecutorModel
 from tests.simulation.charm.fake_systemd import SERVICE
 from tests.simulation.charm.stories import judge, step_until
@@ -218,3 +219,35 @@ def test_members_restart_one_at_a_time_after_an_update_of_the_system(deploy: Dep
     model.rest()
     assert [one.starts - 1 for one in model.machines] == before
     assert_runs(model, GOOD)
+
+
+def test_rejects_an_engine_that_cannot_restart_on_its_own_data(deploy: Deploy) -> None:
+    model = deploy(1)
+    change_to(model, f"{NEXT}+forgets")
+    assert_halted(model)
+    assert "pre-flight test: after a crash, it does not start" in model.app_status.message
+
+
+def test_keeps_the_previous_engine_and_no_older_one(deploy: Deploy) -> None:
+    model = deploy(1)
+    (machine,) = model.machines
+    for version in (NEXT, "0.4.0"):
+        change_to(model, version)
+    model.run_hook(model.agents[model.leader], "update_status")
+    builds = (path for path in machine.paths.engines.iterdir() if not path.is_symlink())
+    assert sorted(map(read_version, builds)) == [NEXT, "0.4.0"]
+    assert read_version(machine.paths.engines / "previous") == NEXT
+
+
+def test_reports_a_rollback_and_keeps_the_newer_version_until_it_ends(deploy: Deploy) -> None:
+    model = deploy(2)
+    model.configure("pause-after-unit-refresh", "all")
+    change_to(model, "0.1.0")
+    assert model.list_versions() == [GOOD, "0.1.0"]
+    assert model.app_status.message.startswith("paused the rollback to 0.1.0 (1 of 2 units done)")
+    assert "rollback to 0.1.0 pending" in model.agents["etcd/0"].status.message
+    assert {agent.version for agent in model.agents.values()} == {GOOD}
+    assert not model.run_on_leader("resume-refresh")
+    model.rest()
+    assert_runs(model, "0.1.0")
+    assert {agent.version for agent in model.agents.values()} == {"0.1.0"}

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcd_charm.cluster.backups.jobs import Job
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
-    Disk,
     EngineFacts,
     MemberId,
     Restore,

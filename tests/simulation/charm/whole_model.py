@@ -60,6 +60,7 @@ class Agent:
     """When Juju repeats a teardown that the cluster refused; timers run in between."""
     status: Any = None
     """What `juju status` shows."""
+    version: str = ""
     outcomes: list[tuple[str, dict[str, Any], str]] = field(default_factory=list)
     """Actions with their parameters, and why they failed; empty for success."""
     is_down: bool = False
@@ -470,7 +471,7 @@ class WholeModel(Machines):
                 self.app_bag = content
                 self._notify(agent.actor.name, "relation_changed")
             self.app_status = after.app_status
-        agent.status = after.unit_status
+        agent.status, agent.version = after.unit_status, after.workload_version or agent.version
         agent.wake_at_s = None
         if agent.machine.wakes:
             self._wake(agent, min(agent.machine.wakes)[0])

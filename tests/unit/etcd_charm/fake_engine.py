@@ -14,12 +14,13 @@ from typing import IO
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.conditions import Condition
+from etcd_charm.cluster.damage import Cause, Damage
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     Access,
     ClusterView,
     DataState,
-    Disk,
     EngineFacts,
     LogPosition,
     MemberId,
@@ -32,6 +33,7 @@ from etcd_charm.cluster.interfaces.buckets import Bucket, list_outdated
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
+    BeginRepair,
     DropFormerCopy,
     ForceAlone,
     FoundCluster,
@@ -149,6 +151,7 @@ class FakeEngine:
         self.cluster: Cluster | None = None
         self.is_running = False
         self.data = DataState.NEW
+        self.damage = Damage(Cause.DIVERGED)
         self.started_with = ""
         self.founded_token = ""
         self.has_left = False
@@ -282,7 +285,7 @@ class FakeEngine:
         return Prepared(self.fingerprint, authority, self.requests, served=served)
 
     def inspect(self, token: str, storage: Path | None) -> EngineFacts:
-        has_member = self.data in (DataState.OURS, DataState.FOREIGN, DataState.DIVERGED)
+        has_member = self.data in (DataState.OURS, DataState.FOREIGN, DataState.DAMAGED)
         served = self.prepared[-1].addresses.served if self.prepared else ()
         return EngineFacts(
             server_names=frozenset(served) - self.unsigned,
@@ -296,6 +299,7 @@ class FakeEngine:
             rebuild_state=self.rebuild_state,
             position=self.position,
             data=self.data if token or not has_member else DataState.UNKNOWN,
+            damage=self.damage if self.data is DataState.DAMAGED else None,
             started_with=self.started_with,
             founded_token=self.founded_token,
             has_left=self.has_left,
@@ -352,6 +356,10 @@ class FakeEngine:
                 self._cluster.remove(member_id)
             case UpdateMember(member_id, peer_url):
                 self._cluster.update(member_id, peer_url)
+            case BeginRepair(_, damage):
+                self._note_running(is_running=False)
+                if self.data is DataState.OURS:
+                    self.data, self.damage = DataState.DAMAGED, damage
             case SetDataAside():
                 self.is_running, self.data = False, DataState.NEW
             case StopForRebuild(rebuild_id):
@@ -446,7 +454,7 @@ class FakeEngine:
     def replace_lapsed(self, wanted: Wanted) -> None:
         self.lapse_checks += 1
 
-    def disarm_alarms(self, urls: Sequence[str]) -> int:
+    def disarm_alarms(self, urls: Sequence[str], *, only_nospace: bool = False) -> int:
         self.cared.append(("disarm", urls[0], True))
         return 1
 
@@ -582,7 +590,9 @@ class FakeEngine:
     def check_bucket(self, bucket: Bucket) -> str:
         return self.store.problem
 
-    def show_metrics(self, unit: str, port: int, backups: BackupSummary) -> None:
+    def show_metrics(
+        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
+    ) -> None:
         self.metrics_port, self.backup_summary = port, backups
 
     def write_private(self, path: Path, write: Callable[[Path], None]) -> None:

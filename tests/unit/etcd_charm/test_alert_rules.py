@@ -18,6 +18,7 @@ BEYOND = {
     "etcd_network_known_peers",  # these two from 3.6 on
     "etcd_debugging_server_alarms",
     "raftkv_build_info",
+    "raftkv_live_data_bytes",
     "raftkv_cluster_level",  # tells the engines apart
 }
 
@@ -59,6 +60,18 @@ def fills(used: int, file: int, *, is_raftkv: bool) -> list[dict[str, str]]:
     ]
 
 
+def live(values: str) -> list[dict[str, str]]:
+    """History fills most of the quota beside these sizes of the live data."""
+    return [*fills(90, 95, is_raftkv=True), *of_units("raftkv_live_data_bytes", values)]
+
+
+def disk(free_mib: int) -> list[dict[str, str]]:
+    return [
+        *of_units("etcd_charm_data_disk_free_bytes", f"{free_mib << 20}+0x60"),
+        *of_units("etcd_charm_data_disk_size_bytes", f"{10 << 30}+0x60"),
+    ]
+
+
 def alarm(kind: str, value: int) -> list[dict[str, str]]:
     return of_units("etcd_debugging_server_alarms", f"{value}+0x60", alarm_type=kind)
 
@@ -66,6 +79,7 @@ def alarm(kind: str, value: int) -> list[dict[str, str]]:
 LEADER = "etcd_server_has_leader"
 CHANGES = "etcd_server_leader_changes_seen_total"
 ENDS = "etcd_charm_certificate_expiry_timestamp_seconds"
+CLIENT_ENDS = "etcd_charm_client_certificate_expiry_timestamp_seconds"
 DUE = "etcd_charm_snapshot_due_timestamp_seconds"
 ARCHIVED = "etcd_charm_archive_timestamp_seconds"
 GAP = "etcd_charm_archive_gap_timestamp_seconds"
@@ -101,6 +115,18 @@ CASES = [
     ("EtcdNearQuota", 1, 30, fills(85, 90, is_raftkv=True)),
     ("EtcdNearQuota", 0, 30, fills(20, 90, is_raftkv=True)),  # a large file with much room in it
     ("EtcdNearQuota", 1, 30, fills(20, 90, is_raftkv=False)),
+    ("EtcdNearQuota", 1, 30, live("85+0x60")),
+    ("EtcdNearQuota", 0, 30, live("10+0x60")),
+    ("EtcdQuotaFillsUp", 1, 30, live("10+0.5x60")),
+    ("EtcdQuotaFillsUp", 0, 30, live("10+0.1x60")),
+    ("EtcdQuotaFillsUp", 0, 40, live("10+2x20 50+0x40")),  # a bulk load has ended
+    ("EtcdDiskNearlyFull", 1, 30, disk(900)),
+    ("EtcdDiskNearlyFull", 0, 30, disk(2000)),
+    ("EtcdDiskFull", 1, 5, disk(10)),
+    ("EtcdDiskFull", 0, 5, disk(900)),
+    ("EtcdClientCertificateEnds", 1, 10, of_units(CLIENT_ENDS, f"{DAY_S}+0x60", user="bob")),
+    ("EtcdClientCertificateEnds", 0, 10, of_units(CLIENT_ENDS, f"{99 * DAY_S}+0x60", user="bob")),
+    ("EtcdClientCertificateEnds", 0, 10, of_units(CLIENT_ENDS, "60+0x60", user="bob")),
     ("EtcdNoSpace", 1, 5, alarm("NOSPACE", 1)),
     ("EtcdNoSpace", 0, 5, [*alarm("NOSPACE", 0), *alarm("CORRUPT", 1)]),
     ("EtcdDivergence", 1, 5, alarm("CORRUPT", 1)),

@@ -3,7 +3,7 @@
 import json
 
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Level, render
-from etcd_charm.cluster.facts import Disk
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.steps import Waiting, WokenBy
 from tests.unit.etcd_charm.test_reconcile_hooks import change

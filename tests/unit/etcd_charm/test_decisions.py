@@ -5,11 +5,11 @@ import dataclasses
 import pytest
 
 from etcd_charm.cluster.conditions import Level, Report
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.facts import (
     Claim,
     ClusterView,
     DataState,
-    Disk,
     EngineFacts,
     Facts,
     MemberId,
@@ -86,13 +86,6 @@ FOREIGN = EngineFacts(is_running=True, data=DataState.FOREIGN)
 """A leaver whose cluster was replaced by a restore while it served."""
 
 
-def test_an_empty_member_that_has_run_is_replaced_not_started():
-    known = facts(
-        1, 2, engine=EMPTY, view=view(member(0, is_reachable=False), member(1), member(2))
-    )
-    assert decide(known).steps == (RemoveMember(MemberId(100), "its data is gone"),)
-
-
 def test_a_new_unit_at_the_address_of_a_lost_member_waits_for_its_removal():
     lost = member(5, peer_urls=(url(0),), is_reachable=False)
     known = facts(1, 2, engine=EMPTY, view=view(member(1), member(2), lost))
@@ -132,17 +125,6 @@ def test_a_paused_leader_looks_again_while_no_other_member_answers():
 def test_data_of_another_cluster_is_set_aside_by_a_joiner():
     foreign = EngineFacts(data=DataState.FOREIGN)
     plan = decide(facts(1, engine=foreign, view=view(member(1))))
-    assert [type(step) for step in plan.steps] == [SetDataAside]
-
-
-def test_a_member_that_differed_is_rebuilt_once_the_others_are_a_quorum():
-    diverged = EngineFacts(data=DataState.DIVERGED)
-    others = view(member(0, is_reachable=False), member(1), member(2))
-    silent = dataclasses.replace(others, has_quorum=False)
-    plan = decide(facts(1, 2, engine=diverged, view=silent))
-    assert not plan.steps
-    assert plan.waiting is not None
-    plan = decide(facts(1, 2, engine=diverged, view=others))
     assert [type(step) for step in plan.steps] == [SetDataAside]
 
 
@@ -437,7 +419,7 @@ def test_farewells(changes, farewell):
         (DataState.UNMOUNTED, view(SILENT, member(1), has_quorum=False), Farewell.RETRY),
         (DataState.UNMOUNTED, view(SILENT, member(1), member(2)), Farewell.LEAVE),
         (DataState.NEW, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
-        (DataState.DIVERGED, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
+        (DataState.DAMAGED, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
         (DataState.DETACHED, None, Farewell.STOP),
         (DataState.DETACHED, view(SILENT, member(1), has_quorum=False), Farewell.ABANDON),
         (DataState.DETACHED, view(SILENT, member(1), member(2)), Farewell.LEAVE),

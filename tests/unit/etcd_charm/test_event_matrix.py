@@ -18,7 +18,8 @@ from typing import Any
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, Disk, RebuildState
+from etcd_charm.cluster.disk import Disk
+from etcd_charm.cluster.facts import DataState, RebuildState
 from tests.unit.etcd_charm.test_reconcile_hooks import change, joining, make_answer, with_peers
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -160,7 +161,7 @@ STATES: dict[str, tuple[Callable[..., Case], set[str]]] = {
     "quorum lost": (quorum_lost, {"blocked"}),
     "stopped": (stopped, {"active", "waiting"}),
     "data lost": (lambda bench: with_data(bench, DataState.NEW), {"waiting"}),
-    "diverged": (lambda bench: with_data(bench, DataState.DIVERGED), {"waiting"}),
+    "diverged": (lambda bench: with_data(bench, DataState.DAMAGED), {"waiting"}),
     "foreign data": (lambda bench: with_data(bench, DataState.FOREIGN), {"waiting"}),
     "detached": (lambda bench: with_data(bench, DataState.DETACHED), {"blocked"}),
     "unmounted": (lambda bench: with_data(bench, DataState.UNMOUNTED), {"blocked"}),

@@ -9,8 +9,9 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.conditions import Level
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import Disk, Facts, MemberId, Turn, UnitName
+from etcd_charm.cluster.facts import Facts, MemberId, Turn, UnitName
 from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe, describe_app

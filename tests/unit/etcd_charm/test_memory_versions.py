@@ -10,11 +10,11 @@ RELEASED = Path(__file__).resolve().parents[2] / "fixtures/memory-47ef7f0.json"
 """Written by that commit's `MemoryFile`."""
 
 
-def test_version_1_becomes_version_2_and_keeps_every_field(tmp_path):
+def test_version_1_becomes_version_3_and_keeps_every_field(tmp_path):
     """Released charms skip unknown fields only at the top, so nested ones have to stay the same."""
     path = Path(shutil.copy(RELEASED, tmp_path))
     MemoryFile(path).change()
     before, after = json.loads(RELEASED.read_text()), json.loads(path.read_text())
-    assert after["version"] == 2
+    assert after["version"] == 3
     assert {name: after[name] for name in before} == before
     assert MemoryFile(path).load() == MemoryFile(RELEASED).load()

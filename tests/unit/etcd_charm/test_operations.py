@@ -7,15 +7,9 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import Retry
-from etcd_charm.cluster.facts import (
-    DataState,
-    Disk,
-    LogPosition,
-    MemberId,
-    RebuildState,
-    StandbyView,
-)
+from etcd_charm.cluster.facts import DataState, LogPosition, MemberId, RebuildState, StandbyView
 from etcd_charm.cluster.steps import ForceAlone, StopForRebuild, StopMember
 from etcd_charm.reconcile.relations import bags
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
@@ -538,7 +532,7 @@ def test_the_highest_term_and_then_index_goes_on_alone(bench):
     assert b.engine.rebuild_state is RebuildState.REBUILT
 
 
-@pytest.mark.parametrize("data", [DataState.FOREIGN, DataState.DIVERGED])
+@pytest.mark.parametrize("data", [DataState.FOREIGN, DataState.DAMAGED])
 def test_a_log_that_the_cluster_cannot_continue_from_does_not_count(bench, data):
     b, state = lost(bench)
     b.engine.position = LogPosition(9, 400)

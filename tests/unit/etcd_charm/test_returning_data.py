@@ -43,6 +43,7 @@ def returned(paths, tmp_path):
     """Storage that holds the member of a unit that is gone."""
     storage = tmp_path / "storage"
     (storage / "data/member").mkdir(parents=True)
+    (storage / "data/member/incarnation").touch()
     (storage / "cluster-token").write_text("token\n")
     (storage / "member-owner").write_text("another machine\n")
     return storage

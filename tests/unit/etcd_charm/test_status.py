@@ -8,9 +8,9 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.conditions import Level
+from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.facts import (
     DataState,
-    Disk,
     EngineFacts,
     Rebuild,
     RebuildState,
@@ -20,8 +20,7 @@ from etcd_charm.cluster.facts import (
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.status import describe, describe_app, list_notes
-from etcd_charm.workload import moves
-from etcd_charm.workload.engines import sync_times
+from etcd_charm.workload import member_metrics, moves
 from etcd_charm.workload.executor import LocalWorkload
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
@@ -35,6 +34,10 @@ __all__ = ["paths"]
 
 GIB = 1 << 30
 FULL = Disk(10 * GIB, 10 << 20)
+
+SLOW_SYNCS = b"""etcd_disk_wal_fsync_duration_seconds_bucket{le="0.5"} 0
+etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 200
+"""
 
 
 def read_notes(known):
@@ -147,7 +150,7 @@ def test_a_machine_that_takes_no_files_is_looked_at_and_leaves(paths, monkeypatc
 
     MemoryFile(paths.memory).change(serving_url="https://10.0.0.0:2379")
     monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
-    monkeypatch.setattr(sync_times, "read_buckets", lambda *_: ((0.5, 0), (1.0, 200)))
+    monkeypatch.setattr(member_metrics, "fetch", lambda *_: SLOW_SYNCS)
     monkeypatch.setattr(tempfile, "mkstemp", fail)
     workload = LocalWorkload(paths)
     assert workload.inspect("", None).disk.sync_p99_ms == 995
@@ -162,7 +165,7 @@ def test_a_slow_disk_of_long_ago_is_not_said_of_an_idle_member(paths, monkeypatc
     memory, workload = MemoryFile(paths.memory), LocalWorkload(paths)
     memory.change(serving_url="https://10.0.0.0:2379")
     monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
-    monkeypatch.setattr(sync_times, "read_buckets", lambda *_: ((0.5, 0), (1.0, 200)))
+    monkeypatch.setattr(member_metrics, "fetch", lambda *_: SLOW_SYNCS)
 
     def measure(now_s: int) -> int:
         monkeypatch.setattr("time.time", lambda: now_s)

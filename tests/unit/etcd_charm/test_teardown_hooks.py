@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.facts import DataState, Disk, RestoreState
+from etcd_charm.cluster.disk import Disk
+from etcd_charm.cluster.facts import DataState, RestoreState
 from etcd_charm.cluster.members.leaving import LEAVE_TRIES, SUCCESSOR_TRIES
 from etcd_charm.workload.engines.interface import RestoreOptions
 from tests.unit.etcd_charm.conftest import app_bag

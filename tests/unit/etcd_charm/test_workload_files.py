@@ -180,10 +180,6 @@ def test_data_is_told_apart_by_its_cluster(paths):
     assert data.read_state("other", None) is DataState.FOREIGN
     assert data.read_state("", None) is DataState.UNKNOWN
     assert paths.data.resolve() == directory.resolve()
-    (directory / "member").mkdir()
-    (directory / "member" / "diverged").write_text("7\n")
-    assert data.read_state("token", None) is DataState.DIVERGED
-    assert data.read_state("other", None) is DataState.FOREIGN
     aside = data.set_aside()
     assert (aside / "wal").exists(), "nothing is deleted"
     assert data.read_state("token", None) is DataState.NEW
@@ -376,16 +372,22 @@ def test_an_attached_bundle_wins_over_the_wheels_of_the_charm(paths, tmp_path):
     assert machine.engine.resolve().name.startswith("bundle-")
 
 
-def test_a_clean_end_of_the_engine_wakes_the_charm_and_a_crash_does_not(paths, authorities):
+def test_a_clean_exit_always_wakes_the_charm_and_a_crash_loop_once_a_minute(paths, authorities):
     files = config_files.render_files(
         paths, RaftkvEngine(paths), make_wanted(authorities), Path("/srv/x"), config_files.STEADY
     )
     assert "hooks/cluster_wake" in files.wake
     assert "AccuracySec=" in files.wake, "by default a timer may be a minute late"
     assert f"ExecStopPost=+-{paths.wake}" in files.unit_file
-    crashed = {"SERVICE_RESULT": "exit-code", "PATH": "/nonexistent"}
-    done = subprocess.run(["/bin/sh", "-c", files.wake], env=crashed, check=False)
-    assert done.returncode == 0, "it ends before it would start anything"
+    host.write_file(paths.var / "bin/systemd-run", "#!/bin/sh\necho woken\n", mode=0o755)
+
+    def stop(result: str) -> bool:
+        environment = {"SERVICE_RESULT": result, "PATH": f"{paths.var}/bin:/usr/bin:/bin"}
+        return bool(subprocess.check_output(["/bin/sh", "-c", files.wake], env=environment))
+
+    assert [stop("exit-code"), stop("signal"), stop("success")] == [True, False, True]
+    os.utime(paths.last_crash, (0, 0))
+    assert stop("exit-code")
 
 
 TABLE = """  sl  local_address rem_address   st tx_queue rx_queue

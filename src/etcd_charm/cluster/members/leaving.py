@@ -34,6 +34,7 @@ its leadership to the end.
 import enum
 from collections.abc import Mapping
 
+from etcd_charm.cluster.damage import Cause
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
     ClusterView,
@@ -140,6 +141,9 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     has_run = may_be_ours and not facts.engine.is_homeless
     if not has_run and facts.member is None:
         return LeaveDecision(Farewell.STOP, reason="it never was a member")
+    damage = facts.engine.damage
+    if damage is not None and damage.cause is Cause.DAMAGED and not has_quorum:
+        return LeaveDecision(Farewell.RETRY, reason=NO_QUORUM)  # most of it can be salvaged
     if not may_be_ours and not has_quorum:
         return LeaveDecision(Farewell.ABANDON, reason="it has no data to vote with")
     if not facts.engine.is_running and not has_quorum:

@@ -1,4 +1,4 @@
-"""Joining, promotion, new addresses, lost data and ghosts: at most one change per decision.
+"""Joining, promotion, new addresses and ghosts: at most one change per decision.
 
 The lock between units that want to join is the cluster itself: it admits one learner at a time.
 A unit that finds another learner waits, and is woken when that one's databag says it votes.
@@ -62,8 +62,7 @@ def decide_join(facts: Facts) -> Plan:
     member = facts.member
     if member is None:
         return _enter(facts, view)
-    if member.name:
-        return _replace_lost(member)
+    assert not member.name, "a member that has run is repaired, never started on empty data"
     return _start_entered(facts, member)
 
 
@@ -177,37 +176,12 @@ def _find_lone_mover(facts: Facts, view: ClusterView) -> str:
     return ""
 
 
-def _replace_lost(member: MemberView) -> Plan:
-    """Answer the loss of a member's data: a new member takes its place, never an empty one.
-
-    A member that votes again after it forgot what it voted for can undo a committed write.
-    """
-    reason = "its data is gone"
-    return Plan(
-        steps=(RemoveMember(member.member_id, reason),),
-        waiting=Waiting("its data is gone, joining again", WokenBy.TIMER, PROMOTE_SOON_S),
-    )
-
-
 def decide_foreign(facts: Facts) -> Plan:
     """Decide for a unit whose storage holds another cluster's data while ours exists."""
     del facts
     return Plan(
         steps=(SetDataAside("it belongs to another cluster"),),
         waiting=Waiting("joining with empty data", WokenBy.TIMER, PROMOTE_SOON_S),
-    )
-
-
-def decide_diverged(facts: Facts) -> Plan:
-    """Rebuild a member whose state was not the majority's: from the others, its files kept."""
-    if facts.view is None or not facts.view.has_quorum:
-        reason = "its state differs from the others', who do not answer with a quorum"
-        return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
-    return Plan(
-        steps=(SetDataAside("its state differed from the majority's"),),
-        waiting=Waiting(
-            "its state differed from the majority's, joining again", WokenBy.TIMER, PROMOTE_SOON_S
-        ),
     )
 
 

@@ -44,7 +44,7 @@ from etcd_charm.cluster.steps import (
 
 SOON_S = 1
 LEAVER_S = 5
-WITHOUT_LOG = (DataState.NEW, DataState.FOREIGN, DataState.DIVERGED)
+WITHOUT_LOG = (DataState.NEW, DataState.FOREIGN, DataState.DAMAGED)
 LEFT_BEHIND = "left-behind"
 """Shown in the place of `stopped` for a log that the last rebuild has given up."""
 GIVEN_UP = (

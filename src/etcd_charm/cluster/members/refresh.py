@@ -117,8 +117,28 @@ def describe_rollback(application: str, upgrade: Upgrade) -> str:
     return f"juju refresh {application} --path <charm of {version}>"
 
 
+def _name_change(upgrade: Upgrade) -> str:
+    return "rollback" if upgrade.is_rollback else "upgrade"
+
+
+def _name_undoing(upgrade: Upgrade) -> str:
+    return "cancel it" if upgrade.is_rollback else "roll back"
+
+
+def find_version_being_replaced(facts: Facts) -> str:
+    """Return the version that a rollback has yet to remove from some unit; empty if there is none.
+
+    Juju shows whichever version a unit reported last as the application's. Units report this one until
+    all have rolled back, so that the first does not announce the end.
+    """
+    leaving = (one for one in list_upgrades(facts).values() if one.is_rollback)
+    return next((one.current_version for one in leaving), "")
+
+
 def _describe_failure(unit: UnitName, upgrade: Upgrade) -> Condition:
-    text = f"upgrade to {upgrade.staged_version} failed on {unit} ({upgrade.failure})"
+    text = (
+        f"{_name_change(upgrade)} to {upgrade.staged_version} failed on {unit} ({upgrade.failure})"
+    )
     if not upgrade.is_pending:
         return Code.UPGRADE_FAILED.report(
             f"{text}, and the former engine refuses the data",
@@ -126,7 +146,8 @@ def _describe_failure(unit: UnitName, upgrade: Upgrade) -> Condition:
         )
     rollback = describe_rollback(unit.partition("/")[0], upgrade)
     return Code.UPGRADE_FAILED.report(
-        f"{text}, which stays on {upgrade.current_version}", f"roll back with {rollback}"
+        f"{text}, which stays on {upgrade.current_version}",
+        f"{_name_undoing(upgrade)} with {rollback}",
     )
 
 
@@ -136,7 +157,7 @@ def list_unit_conditions(facts: Facts) -> Iterator[Condition]:
     if facts.unit in list_failures(facts):
         yield _describe_failure(facts.unit, own)
     elif own.is_pending:
-        text = f"upgrade to {own.staged_version} pending"
+        text = f"{_name_change(own)} to {own.staged_version} pending"
         yield Code.CHANGE_PENDING.report(text)
 
 
@@ -151,11 +172,12 @@ def list_app_conditions(facts: Facts) -> Iterator[Condition]:
     done = sum(one.staged == former.staged and not one.is_pending for one in shown.values())
     progress = f"{former.staged_version} ({done} of {len(shown)} units done)"
     if not is_paused(facts):
-        yield Code.UPGRADING.report(f"upgrading to {progress}")
+        verb = "rolling back" if former.is_rollback else "upgrading"
+        yield Code.UPGRADING.report(f"{verb} to {progress}")
         return
     application = facts.unit.partition("/")[0]
     yield Code.UPGRADE_PAUSED.report(
-        f"paused the upgrade to {progress}",
+        f"paused the {_name_change(former)} to {progress}",
         f"check {find_refresh(facts).unit}, then juju run {application}/leader resume-refresh, or "
-        f"roll back with {describe_rollback(application, former)}",
+        f"{_name_undoing(former)} with {describe_rollback(application, former)}",
     )

@@ -36,10 +36,11 @@ class ActionContext:
     charm: ops.CharmBase
     reconciler: Reconciler
     workload: Workload
+    needs_goal_state: bool = True
 
     def observe(self) -> tuple[JujuFacts, Facts]:
         """Look at Juju and the cluster."""
-        juju = self.reconciler.read_juju()
+        juju = self.reconciler.read_juju(needs_goal_state=self.needs_goal_state)
         return juju, self.reconciler.observe(juju, None)
 
     def probe(self) -> tuple[JujuFacts, Facts]:

@@ -31,8 +31,9 @@ from etcd_charm.reconcile.actions.context import (
     read_text,
     say_copy,
 )
+from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations import bags, credentials
-from etcd_charm.reconcile.relations.credentials import REVOKING_S
+from etcd_charm.reconcile.relations.credentials import DAY_S, REVOKING_S
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
 from etcd_charm.workload.certificates import AUTHORITY_DAYS, LEAF_DAYS, KeyPair, encode_pkcs12
 
@@ -55,6 +56,13 @@ DROPPED_AT_RESTART = (
     "each member trusts the former {plane} authority until it has restarted. Members restart one at a "
     "time, and only while all others are healthy: see juju status"
 )
+WOULD_CUT_OFF = (
+    "nothing was rotated: this would cut off clients whose ca.crt predates the last rotation, such as "
+    "those of {users}. Give them new credentials with generate-client-certificates first, or repeat "
+    "this with force=true"
+)
+CUTS_OFF = "clients whose ca.crt predates the last rotation lose access: give them the new one"
+CUTS_OFF_NEXT = "clients can keep their present ca.crt until the next rotation of the server CA, which cuts them off"
 README = """Client credentials of the etcd application {application}.
 
   export ETCDCTL_API=3
@@ -239,7 +247,9 @@ class CredentialActions:
             for grant in juju.grants
         ]
         lines += [f"{e.cn} {e.serial} revoked" for e in juju.revoked]
-        days = facts.engine.expires_in_days
+        left = [(end_s - facts.now_s) // DAY_S for end_s in facts.user_ends_s.values()]
+        own = facts.engine.expires_in_days
+        days = min(left if own is None else [*left, own], default=None)
         event.set_results({"output": limit_lines(lines), "expires-in-days": str(days)})
 
     def _renew(self, event: ops.ActionEvent) -> None:
@@ -275,6 +285,8 @@ class CredentialActions:
             event.set_results({"output": text.format(plane=plane)})
             _warn_of_stale_members(event, facts)
             return
+        if plane == "server":
+            _check_old_trust(event, juju, bag)
         rotation = Rotation(secrets.token_hex(4), plane, PHASES[0])
         credentials.begin_rotation(self.context.charm.app, self.context.charm.model, bag, rotation)
         self.context.reconciler.wake("rotating an authority")
@@ -284,6 +296,26 @@ class CredentialActions:
                 "message": f"it takes {estimate_duration(facts)}: see juju status",
             }
         )
+
+
+def _check_old_trust(
+    event: ops.ActionEvent, juju: JujuFacts, bag: ops.RelationDataContent
+) -> None:
+    """Refuse to cut off users without consent: servers chain back to one former CA only.
+
+    Raises:
+        ActionRefused: some users got their last credentials before the previous rotation.
+    """
+    issued = [entry for entry in juju.issued if entry.cn in juju.user_ends_s]
+    is_repeat = juju.authorities is not None and juju.authorities.server_chain
+    if is_repeat and juju.related_server is None:
+        record = bag.get(bags.BEFORE_SERVER_ROTATION)  # an earlier charm kept none
+        renewed = {e.cn for e in issued if record is not None and e.serial not in record.split()}
+        stale = sorted({entry.cn for entry in issued} - renewed)
+        if stale and event.params.get("force") is not True:
+            raise ActionRefused(WOULD_CUT_OFF.format(users=", ".join(stale)))
+    bag[bags.BEFORE_SERVER_ROTATION] = " ".join(entry.serial for entry in issued) or "none"
+    event.set_results({"warning": CUTS_OFF if is_repeat else CUTS_OFF_NEXT})
 
 
 def _warn_of_stale_members(event: ops.ActionEvent, facts: Facts) -> None:

@@ -7,6 +7,7 @@ recorded for all units, and `juju status` says how far it is.
 import json
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 
 import ops
 
@@ -49,6 +50,8 @@ INDEPENDENT = frozenset(
     }
 )
 """They ask the running members, and need no option."""
+WITHOUT_GOAL_STATE = INDEPENDENT - {"remove-member"}
+"""They do not depend on which units are joining or leaving."""
 FOUNDING = frozenset({"adopt-data", "bootstrap-again", "rebuild-cluster", "restore"})
 """They begin a cluster anew, which all units have to follow at once.
 
@@ -84,6 +87,7 @@ class Actions:
 
     def run_job(self, job: Job) -> None:
         """Run a backup job that a timer or an earlier hook has started."""
+        self.context = replace(self.context, needs_goal_state=False)
         try:
             SnapshotActions(self.context).take_scheduled(job)
         except Retry as obstacle:
@@ -96,6 +100,7 @@ class Actions:
         if neighbour:
             event.fail(f"the etcd on this machine is {neighbour}'s: run the action there")
             return
+        self.context = replace(self.context, needs_goal_state=name not in WITHOUT_GOAL_STATE)
         try:
             self._demand_options(name, event)
             if name in FOLLOWED:

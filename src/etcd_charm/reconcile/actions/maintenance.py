@@ -2,7 +2,8 @@
 
 import json
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Mapping
 
 import ops
 
@@ -136,9 +137,21 @@ class MaintenanceActions:
         results = {"revision": str(revision), "hashes": json.dumps(rows)}
         if len(set(rows.values())) > 1:
             event.set_results({**results, "consistent": "false"})
-            raise ActionRefused(f"the members differ at revision {revision}: {json.dumps(rows)}")
+            outcome = self._replace_minority(view, rows)
+            raise ActionRefused(
+                f"the members differ at revision {revision}: {json.dumps(rows)}. {outcome}"
+            )
         text = f"{len(rows)} member(s) are equal at revision {revision}"
         event.set_results({**results, "consistent": "true", "output": text})
+
+    def _replace_minority(self, view: ClusterView, hashes: Mapping[str, str]) -> str:
+        """Have the members repaired that differ from a majority; return what follows."""
+        ((usual, count),) = Counter(hashes.values()).most_common(1)
+        if count <= len(hashes) // 2:
+            return "No majority agrees, so nothing is repaired: restore a snapshot"
+        minority = [voter for voter in view.voters if hashes[name_of(voter)] != usual]
+        self.context.reconciler.report_diverged(voter.member_id for voter in minority)
+        return f"Replacing {', '.join(map(name_of, minority))}: see juju status"
 
     def _diagnose(self, event: ops.ActionEvent) -> None:
         _, facts = self.context.observe()

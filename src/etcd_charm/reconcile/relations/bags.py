@@ -93,6 +93,8 @@ ISSUED: Final = "issued"
 In the application's bag those of all units, also of those that are gone."""
 ROTATED: Final = "rotated"
 """The last authority that was replaced, and when."""
+BEFORE_SERVER_ROTATION: Final = "before-server-rotation"
+"""Serial numbers of the client certificates that were handed out with the previous server CA."""
 ROTATION_STEP: Final = "rotation-step"
 REBUILD_STEP: Final = "rebuild-step"
 REBUILD_REVISION: Final = "rebuild-revision"
@@ -100,6 +102,10 @@ REBUILD_REVISION: Final = "rebuild-revision"
 RESTORE_STEP: Final = "restore-step"
 BAD_DISK: Final = "bad-disk"
 """`yes` while the disk of this unit's data takes no more."""
+LOW_DISK: Final = "low-disk"
+"""`yes` while that disk is nearly full."""
+NO_ROOM_FOR_COPY: Final = "no-room-for-copy"
+"""`yes` while that disk has too little room to defragment an etcd."""
 CUT_OFF: Final = "cut-off"
 """`yes` while this unit's member is. Nobody reads it: a change gives the other units a hook."""
 NOT_STARTED: Final = "not-started"
@@ -111,6 +117,10 @@ ENGINE: Final = "engine"
 """This unit's builds of the engine: an `Upgrade` as JSON."""
 UNLISTED_DATA: Final = "unlisted-data"
 """`yes` while this unit has data that came with its storage, and has not seen its member yet."""
+REPAIRED: Final = "repaired"
+"""When this unit last replaced its data, as Unix time."""
+DIVERGED: Final = "diverged"
+"""IDs of the members that differed from a majority when this unit last ran `check-consistency`."""
 REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
@@ -342,6 +352,9 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         rotation_step=bag.get(ROTATION_STEP, ""),
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
+        repaired_s=int(bag.get(REPAIRED) or "0"),
+        has_low_disk=bool(bag.get(LOW_DISK)),
+        lacks_room_for_copy=bool(bag.get(NO_ROOM_FOR_COPY)),
         has_not_started=bool(bag.get(NOT_STARTED)),
         is_crashing=bag.get(NOT_STARTED) == CRASHING,
         internal_error=bag.get(INTERNAL_ERROR, ""),

@@ -25,4 +25,29 @@ def find_peer_relation(model: ops.Model) -> ops.Relation | None:
 
 def list_relations(model: ops.Model, endpoint: str) -> list[ops.Relation]:
     """Return the relations of an endpoint that are there to stay."""
-    return [relation for relation in model.relations.get(endpoint) or () if relation.active]
+    relations = model.relations.get(endpoint) or ()
+    for relation in relations:
+        relation.active = relation.active and not _is_dropped(relation, model.unit)
+    return [relation for relation in relations if relation.active]
+
+
+def find_only_relation(model: ops.Model, endpoint: str) -> ops.Relation | None:
+    """Return the relation of an endpoint that takes only one."""
+    return next(iter(list_relations(model, endpoint)), None)
+
+
+def _is_dropped(relation: ops.Relation, unit: ops.Unit) -> bool:
+    """Whether the agent still lists a relation that was removed by force (canonical/operator#2709).
+
+    ops reads its databags as empty, and raises only on a write. Juju puts addresses into every unit's
+    databag, so a live relation costs no write.
+    """
+    bag = relation.data[unit]
+    if bag:
+        return False
+    try:
+        bag["probe"] = "probe"
+        del bag["probe"]
+    except ops.RelationNotFoundError:
+        return True
+    return False

@@ -55,7 +55,8 @@ class Monitoring:
             if bag.get(KEY, "") != text:
                 bag[KEY] = text
         _, port = juju.settings.metrics_ports if relations else (0, 0)
-        self._workload.show_metrics(juju.unit, port, summarise_backups(self._charm, juju))
+        backups = summarise_backups(self._charm, juju)
+        self._workload.show_metrics(juju.unit, port, backups, juju.user_ends_s)
 
     def _describe(self, ports: tuple[int, int]) -> dict[str, object]:
         charm, model = self._charm, self._charm.model

@@ -1,14 +1,17 @@
 """Publishing relation data; only what has changed, because each write triggers hooks."""
 
 import secrets
+from collections.abc import Iterable
 
 import ops
 
 from charms.etcd.v0.etcd_relations import DbMessage, ProxyMessage
 from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.etcd_space import lacks_room_for_copy
 from etcd_charm.cluster.facts import (
     DataState,
     Facts,
+    MemberId,
     Rebuild,
     Refresh,
     Restore,
@@ -25,7 +28,11 @@ from etcd_charm.cluster.timing import decide_shown
 from etcd_charm.reconcile.addresses import is_reached_publicly
 from etcd_charm.reconcile.gather import CERTIFICATES, CONSUMER_ENDPOINTS, JujuFacts
 from etcd_charm.reconcile.relations import bags, branches, credentials
-from etcd_charm.reconcile.relations.endpoints import find_peer_relation
+from etcd_charm.reconcile.relations.endpoints import (
+    find_only_relation,
+    find_peer_relation,
+    list_relations,
+)
 from etcd_charm.workload.engines.interface import FollowedOptions, Prepared
 
 
@@ -152,6 +159,7 @@ class Publisher:
             bags.NOT_STARTED: _describe_start(facts),
             bags.INTERNAL_ERROR: facts.engine.internal_error,
             bags.ENGINE: bags.encode_refresh(facts.engine.upgrade),
+            bags.REPAIRED: _number(facts.engine.repairs.last_s),
             bags.REACHED: " ".join(sorted(facts.reached)),
             bags.ROTATION_STEP: rotation.describe_step(facts),
             bags.REBUILD_STEP: rebuild.describe_step(facts),
@@ -176,12 +184,31 @@ class Publisher:
         if relation is not None:
             bags.write(relation.data[self._charm.unit], {bags.NONCE: nonce})
 
-    def show_disk(self, facts: Facts) -> None:
-        """Tell the peers whether this member has room to write."""
+    def write_diverged(self, members: Iterable[MemberId]) -> None:
+        """Name the members that differ from a majority. IDs are never reused, so they may stay."""
         relation = self._peer_relation
         if relation is not None:
-            text = "yes" if facts.engine.disk.is_bad else ""
-            bags.write(relation.data[self._charm.unit], {bags.BAD_DISK: text})
+            text = " ".join(f"{member_id:x}" for member_id in sorted(members))
+            bags.write(relation.data[self._charm.unit], {bags.DIVERGED: text})
+
+    def read_diverged(self) -> frozenset[MemberId]:
+        """Return the members that any unit has named so."""
+        peers = self._peer_relation
+        shown = [peers.data[unit] for unit in (self._charm.unit, *peers.units)] if peers else []
+        ids = (word for bag in shown for word in bag.get(bags.DIVERGED, "").split())
+        return frozenset(MemberId(int(word, 16)) for word in ids)
+
+    def show_disk(self, facts: Facts) -> None:
+        """Tell the peers how much room this member has."""
+        relation = self._peer_relation
+        if relation is not None:
+            flags = {
+                bags.BAD_DISK: facts.engine.disk.is_bad,
+                bags.LOW_DISK: facts.engine.disk.is_low,
+                bags.NO_ROOM_FOR_COPY: lacks_room_for_copy(facts),
+            }
+            content = {key: "yes" if is_set else "" for key, is_set in flags.items()}
+            bags.write(relation.data[self._charm.unit], content)
 
     def request_certificate(self, juju: JujuFacts, prepared: Prepared | None) -> None:
         """Ask the related authority for a server certificate, in both forms of the interface.
@@ -189,7 +216,7 @@ class Publisher:
         A provider of the form with requests ignores the keys of the legacy form, and the other
         way round; this is the only writer of the bag, so neither clears what the other needs.
         """
-        relation = self._charm.model.get_relation(CERTIFICATES)
+        relation = find_only_relation(self._charm.model, CERTIFICATES)
         if relation is None:
             return
         name = juju.unit.replace("/", "-")
@@ -247,13 +274,8 @@ class Publisher:
         return has_news
 
     def _list_consumers(self) -> list[ops.Relation]:
-        relations = self._charm.model.relations
-        return [
-            relation
-            for endpoint in CONSUMER_ENDPOINTS
-            for relation in relations[endpoint]
-            if relation.active
-        ]
+        model = self._charm.model
+        return [one for endpoint in CONSUMER_ENDPOINTS for one in list_relations(model, endpoint)]
 
     def forget_consumers(self) -> None:
         """Withdraw the certificates of applications that are not related any more."""

@@ -5,8 +5,8 @@ import shutil
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+from etcd_charm.cluster.disk import DISK_FULL_BYTES
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import DISK_FULL_BYTES
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer

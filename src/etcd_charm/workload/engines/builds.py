@@ -1,10 +1,12 @@
-"""The builds of one engine on a machine: a directory for each, and two links.
+"""The builds of one engine on a machine: a directory for each, and three links.
 
 `current` is the build that is known to work, and the one that systemd starts at boot. `staged` is the one
-that the charm or a resource asks for. It becomes `current` only after it has passed its checks.
+that the charm or a resource asks for. It becomes `current` only after it has passed its checks. `previous`
+is the one that it replaced, kept for a rollback that needs no installation.
 """
 
 import json
+import re
 import shutil
 from pathlib import Path
 from typing import Final
@@ -13,6 +15,7 @@ from etcd_charm.workload.machine import host
 
 CURRENT: Final = "current"
 STAGED: Final = "staged"
+PREVIOUS: Final = "previous"
 COMPLETE_MARK: Final = "complete"
 """Written last: a directory without it is a half-made one and is made again."""
 SYNC_TIMEOUT_S: Final = 900.0
@@ -38,6 +41,12 @@ def read_version(target: Path) -> str:
     return str(json.loads((target / COMPLETE_MARK).read_text())["version"])
 
 
+def _rank(target: Path) -> tuple[list[int], int]:
+    release = read_version(target).partition("+")[0]
+    installed_ns = (target / COMPLETE_MARK).stat().st_mtime_ns
+    return [int(number) for number in re.findall(r"\d+", release)], installed_ns
+
+
 class Builds:
     """The directory that holds the builds."""
 
@@ -55,6 +64,11 @@ class Builds:
         link = self._root / STAGED
         return link.resolve() if is_complete(link) else self.current
 
+    @property
+    def is_rollback(self) -> bool:
+        """Whether the staged build has a lower version than the current one, or the same and is older."""
+        return is_complete(self.current) and _rank(self.staged) < _rank(self.current)
+
     def stage(self, target: Path) -> None:
         """Make a build the next one, and delete those that nothing needs any more.
 
@@ -63,9 +77,10 @@ class Builds:
         self._link(STAGED, target)
         if not is_complete(self.current):
             self.activate()
+        needed = (self.current, self.staged, (self._root / PREVIOUS).resolve())
         for mark in list(self._root.glob(f"*/{COMPLETE_MARK}")):
             build = mark.parent
-            if build.resolve() not in (self.current, self.staged) and not host.runs_from(build):
+            if build.resolve() not in needed and not host.runs_from(build):
                 shutil.rmtree(build)
 
     def unstage(self) -> None:
@@ -74,6 +89,8 @@ class Builds:
 
     def activate(self) -> None:
         """Make the staged build the current one."""
+        if is_complete(self.current) and self.current != self.staged:
+            self._link(PREVIOUS, self.current)
         self._link(CURRENT, self.staged)
 
     def _link(self, name: str, target: Path) -> None:

@@ -14,7 +14,9 @@ from pathlib import Path
 
 import jinja2
 
-from etcd_charm.cluster.facts import DISK_FULL_BYTES, DISK_FULL_INODES
+from etcd_charm.cluster.disk import DISK_FULL_BYTES, DISK_FULL_INODES
+from etcd_charm.cluster.etcd_space import COMPACT_PERCENT
+from etcd_charm.cluster.usage import NEAR_QUOTA_PERCENT
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine, Followed, Wanted
 from etcd_charm.workload.machine import host
@@ -112,12 +114,16 @@ def render_files(
         "wake_properties": shlex.join(service.list_wake_properties()),
         "wake_command": shlex.join(service.list_wake_command(wanted.unit, paths.charm)),
         "ask_s": service.ASK_S,
+        "size_s": service.SIZE_CHECK_S,
+        "compact_percent": COMPACT_PERCENT,
+        "near_quota_bytes": settings.quota_bytes * NEAR_QUOTA_PERCENT // 100,
         "disk_full_kib": DISK_FULL_BYTES >> 10,
         "disk_full_inodes": DISK_FULL_INODES,
         "ask_command": shlex.join(service.list_ask_command(wanted.unit)),
         "user": USER,
         "memory_limit_bytes": settings.memory_limit_bytes,
         "first": mode.first_start or steady,
+        "is_first_start": mode.first_start is not None,
         "watch_service": service.WATCH,
         "peer_ports": "|".join(f"{port:04X}" for port in peer_ports if port),
         "proxy_variables": " ".join(host.PROXY_VARIABLES),

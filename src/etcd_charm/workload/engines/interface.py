@@ -406,8 +406,8 @@ class Maintenance(Protocol):
     def defragment(self, url: str) -> tuple[int, int]:
         """Give free space of one member back to the disk; return its size before and after."""
 
-    def disarm_alarms(self, urls: Sequence[str]) -> int:
-        """Take back all alarms; return how many there were."""
+    def disarm_alarms(self, urls: Sequence[str], *, only_nospace: bool = False) -> int:
+        """Take back alarms; return how many there were."""
 
     def save_applied_index(self, urls: Sequence[str]) -> None:
         """Have all members of an etcd note on disk how much of the log they have applied."""
@@ -647,7 +647,9 @@ class Workload(OptionsHere, Protocol):
     def read_revision(self, urls: Sequence[str]) -> int:
         """Return the revision of the key space, 0 if no member answers."""
 
-    def show_metrics(self, unit: str, port: int, backups: BackupSummary) -> None:
+    def show_metrics(
+        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
+    ) -> None:
         """Show what the charm knows at a port of the loopback address, 0 for nowhere."""
 
     def write_private(self, path: Path, write: Callable[[Path], None]) -> None:

@@ -65,6 +65,8 @@ class RaftkvEngine(Engine):
         Its v2 asks for a user with all keys while auth is on, so v2 is always there.
         """
         options: dict[str, object] = {"enable-v2": True}
+        if not settings.early_compaction:  # engines before 0.3.0 do not know the key
+            options["early-compaction"] = False
         if settings.audit_log != "off":
             options["audit-log"] = str(self._paths.audit_log)
             options["audit-log-reads"] = settings.audit_log == "all"

@@ -31,8 +31,12 @@ LAST_WORDS_CHARS = 200
 """A status has one line."""
 LAST_LINES = 100
 """Enough for the stack that Go prints after the reason of a panic."""
+CRASH_LINES = 2000
+"""Enough for a fatal signal, after which Go prints the stack of every goroutine."""
 WAKE_TRIES = 60
 WAKE_RETRY_S = 10
+WAKE_LIMIT_S = 300
+"""`juju-exec` can hang for good during a refresh (LP 2055184). A hook that it has started goes on."""
 BEHIND_ANOTHER_S = 30
 """Only counts if the wake before it was about to end."""
 BEHIND_HOOKS = 4
@@ -41,6 +45,8 @@ WATCH = "etcd-watch"
 """The service that watches the engine's connections for members that are gone."""
 ASK_S = 20
 """Between two looks at the options. A look takes the agent a tenth of a second."""
+SIZE_CHECK_S = 5
+"""Between two looks at the size of an etcd, which has to be compacted before it is full."""
 WAKE_EVENT = "cluster_wake"
 """Name of the charm's own event that a timer dispatches."""
 _DEADLINE = re.compile(r"-at(\d+)\.timer$")
@@ -117,6 +123,19 @@ class Service:
         except host.ProgramFailed:
             text = ""
         return find_reason(text)[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
+
+    def read_last_runs(self) -> list[list[str]]:
+        """Return the log lines of the last two processes. The second may not have ended yet."""
+        unit = f"_SYSTEMD_UNIT={self.name}.service"
+        last = [f"--lines={CRASH_LINES}", "--output=json", "--all", unit]
+        fields = "--output-fields=MESSAGE,_SYSTEMD_INVOCATION_ID"
+        runs: dict[str, list[str]] = {}
+        with contextlib.suppress(host.ProgramFailed, ValueError):
+            text = host.run_program(["journalctl", "--quiet", "--no-pager", fields, *last])
+            for entry in map(json.loads, text.splitlines()):
+                lines = runs.setdefault(entry.get("_SYSTEMD_INVOCATION_ID", ""), [])
+                lines.append(str(entry.get("MESSAGE")))
+        return list(runs.values())[-2:]
 
     def _read_state(self) -> str:
         """Return systemd's word for the service.
@@ -291,7 +310,7 @@ def list_wake_command(unit: str, charm: Path) -> list[str]:
 
 
 def list_wake_properties() -> list[str]:
-    """Return what makes systemd run a wake on time, and repeat one that fails for ten minutes.
+    """Return what makes systemd run a wake on time, and repeat one that fails or hangs.
 
     By default a timer may be a minute late. An agent that restarts takes no command, and whoever
     waits would never hear again.
@@ -299,6 +318,7 @@ def list_wake_properties() -> list[str]:
     return [
         "--timer-property=AccuracySec=200ms",
         "--property=Restart=on-failure",
+        f"--property=RuntimeMaxSec={WAKE_LIMIT_S}",
         f"--property=RestartSec={WAKE_RETRY_S}",
         f"--property=StartLimitIntervalSec={2 * WAKE_TRIES * WAKE_RETRY_S}",
         f"--property=StartLimitBurst={WAKE_TRIES}",

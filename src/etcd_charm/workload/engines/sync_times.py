@@ -4,18 +4,13 @@ The histogram counts since the engine was started; what it showed at an earlier 
 so that a disk that was slow last month is not called slow for ever.
 """
 
-import contextlib
-import http.client
 import re
 import time
 from collections.abc import Sequence
 from itertools import pairwise
 
-from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.machine.memory import MemoryFile
-from kvclient import ClientTLS
 
-TIMEOUT_S = 1.0
 SAMPLES_MIN = 100
 """Fewer syncs have no 99th percentile."""
 HOLDS_S = 900
@@ -28,30 +23,16 @@ Buckets = tuple[tuple[float, int], ...]
 """(upper bound in seconds, how many syncs took at most so long), ascending; the last is all."""
 
 
-def measure(file: MemoryFile, tls: ClientTLS) -> int:
+def measure(file: MemoryFile, metrics: bytes) -> int:
     """Return how long the engine's syncs take, in milliseconds; 0 while that is unknown."""
     memory = file.load()
-    if not memory.serving_url:
-        return 0
-    buckets = read_buckets(memory.serving_url, tls)
+    buckets = tuple((float(bound), int(count)) for bound, count in _BUCKET.findall(metrics))
     p99_ms = find_p99_ms(since(memory.sync_counts, buckets))
     counts, now_s = tuple(count for _, count in buckets), int(time.time())
     if p99_ms is None:
         return memory.sync_p99_ms if now_s - memory.sync_measured_s < HOLDS_S else 0
     file.note(sync_counts=counts, sync_p99_ms=p99_ms, sync_measured_s=now_s)
     return p99_ms
-
-
-def read_buckets(url: str, tls: ClientTLS) -> Buckets:
-    """Return what the member shows; nothing if it does not answer."""
-    try:
-        connection = connect(url, tls, TIMEOUT_S)
-        with contextlib.closing(connection):
-            connection.request("GET", "/metrics")
-            text = connection.getresponse().read()
-    except (OSError, http.client.HTTPException):
-        return ()
-    return tuple((float(bound), int(count)) for bound, count in _BUCKET.findall(text))
 
 
 def since(before: Sequence[int], now: Buckets) -> Buckets:

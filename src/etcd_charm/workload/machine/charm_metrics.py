@@ -6,8 +6,10 @@ nothing runs. No value is an age, so the page is right however long ago it was w
 
 import contextlib
 import datetime as dt
+import json
 import re
 from collections.abc import Collection, Mapping
+from itertools import groupby
 
 from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
 from etcd_charm.cluster.errors import NeedsOperator
@@ -19,6 +21,9 @@ NAME = "etcd-charm-metrics"
 ANSWER_S = 10
 """A scraper has sent its request by then."""
 CERTIFICATE = "etcd_charm_certificate_expiry_timestamp_seconds"
+CLIENT_CERTIFICATE = "etcd_charm_client_certificate_expiry_timestamp_seconds"
+DISK_FREE = "etcd_charm_data_disk_free_bytes"
+DISK_SIZE = "etcd_charm_data_disk_size_bytes"
 SNAPSHOT = "etcd_charm_snapshot_timestamp_seconds"
 SNAPSHOT_DUE = "etcd_charm_snapshot_due_timestamp_seconds"
 SCHEDULE_ENABLED = "etcd_charm_snapshot_schedule_enabled"
@@ -28,6 +33,9 @@ ARCHIVE_GAP = "etcd_charm_archive_gap_timestamp_seconds"
 ARCHIVE = "etcd_charm_archive_timestamp_seconds"
 TEXTS: Mapping[str, str] = {
     CERTIFICATE: "When this unit's first certificate ends.",
+    CLIENT_CERTIFICATE: "When the last client certificate of a `user` expires.",
+    DISK_FREE: "Free space on the data disk.",
+    DISK_SIZE: "Size of the data disk.",
     SNAPSHOT: "When the last good scheduled snapshot was taken.",
     SNAPSHOT_DUE: "When the next one has to be there.",
     SCHEDULE_ENABLED: "1 if the charm takes snapshots on a schedule.",
@@ -62,6 +70,14 @@ def list_figures(
     return figures
 
 
+def list_user_figures(ends_s: Mapping[str, int]) -> dict[str, int]:
+    """Return one labelled series for each user's certificate."""
+    return {
+        f"{CLIENT_CERTIFICATE}{{user={json.dumps(user, ensure_ascii=False)}}}": end_s
+        for user, end_s in ends_s.items()
+    }
+
+
 def find_next(calendar: str, after_s: int) -> int | None:
     """Return when a calendar event of systemd comes next after a point in time."""
     command = ["systemd-analyze", "calendar", f"--base-time=@{after_s}", calendar]
@@ -75,12 +91,13 @@ def find_next(calendar: str, after_s: int) -> int | None:
     return round(moment.timestamp())
 
 
-def render_page(figures: Mapping[str, int]) -> str:
+def render_page(figures: Mapping[str, int | str]) -> str:
     """Return the figures in Prometheus' text form."""
-    return "".join(
-        f"# HELP {name} {TEXTS[name]}\n# TYPE {name} gauge\n{name} {value}\n"
-        for name, value in figures.items()
-    )
+    lines = []
+    for name, family in groupby(figures, key=lambda series: series.partition("{")[0]):
+        lines += [f"# HELP {name} {TEXTS[name]}", f"# TYPE {name} gauge"]
+        lines += [f"{series} {figures[series]}" for series in family]
+    return "".join(f"{line}\n" for line in lines)
 
 
 def show_archive(paths: Paths, until_s: int, report: ArchiveReport) -> None:
@@ -101,12 +118,18 @@ def read_archive(paths: Paths) -> int:
 
 
 def render_script(paths: Paths) -> str:
-    """Return the script that answers one request: it reads the head, whatever it asks for."""
+    """Return the script that answers one request: it reads the head, whatever it asks for.
+
+    It measures the disk itself, because hooks may write nothing once that is full.
+    """
+    disk = render_page({DISK_FREE: "%s", DISK_SIZE: "%s"}).replace("\n", "\\n")
     return (
         "#!/bin/sh\n"
         'while IFS= read -r line && [ "${#line}" -gt 1 ]; do :; done\n'
         "printf 'HTTP/1.1 200 OK\\r\\nContent-Type: text/plain; version=0.0.4\\r\\n'\n"
         "printf 'Connection: close\\r\\n\\r\\n'\n"
+        f"set -- $(stat --file-system --format='%a %b %S' {paths.data} 2>/dev/null)\n"
+        f"[ $# -eq 0 ] || printf '{disk}' $(($1 * $3)) $(($2 * $3))\n"
         f"exec cat {paths.metrics} $(ls {paths.archive_metrics} 2>/dev/null)\n"
     )
 

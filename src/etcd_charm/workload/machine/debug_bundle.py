@@ -5,11 +5,14 @@ content; the log of the engine holds no values.
 """
 
 import io
+import json
 import tarfile
 from collections.abc import Mapping
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from etcd_charm.workload.machine import host
+from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
 
 LOG_LINES = 5000
@@ -25,9 +28,10 @@ COMMANDS: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def pack_bundle(target: Path, paths: Paths, service: str, texts: Mapping[str, str]) -> None:
+def pack_bundle(paths: Paths, service: str, texts: Mapping[str, str], target: Path) -> None:
     """Write the archive: the given texts, the configuration, and what the commands print."""
-    files = dict(texts)
+    memory = replace(MemoryFile(paths.memory).load(), restore=None, bucket_asked="")
+    files = {**texts, "memory.json": json.dumps(asdict(memory), indent=1)}
     for name, command in COMMANDS.items():
         files[name] = _run([word.format(service=service) for word in command])
     for path in (paths.config, paths.find_unit_file(service)):

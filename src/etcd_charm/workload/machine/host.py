@@ -17,6 +17,7 @@ import platform
 import pwd
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -225,7 +226,7 @@ def run_beside(
     arguments: Sequence[str],
     log: Path,
     environment: Mapping[str, str],
-    stop_s: float = PROGRAM_TIMEOUT_S,
+    stop_signal: signal.Signals = signal.SIGTERM,
 ) -> Iterator[Callable[[], bool]]:
     """Run a member while the block runs; give what says whether it still does."""
     direct = {name: text for name, text in os.environ.items() if name not in PROXY_VARIABLES}
@@ -240,9 +241,9 @@ def run_beside(
         try:
             yield lambda: process.poll() is None
         finally:
-            process.terminate()
+            process.send_signal(stop_signal)
             try:
-                process.wait(stop_s)
+                process.wait(PROGRAM_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()

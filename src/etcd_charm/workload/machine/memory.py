@@ -16,8 +16,8 @@ from etcd_charm.cluster.settings import Option
 from etcd_charm.workload.machine import host
 from etcdwire.data_classes import frozen
 
-VERSION: Final = 2
-"""Version 1 names no version and has fewer fields; it is read with the defaults of the others."""
+VERSION: Final = 3
+"""Each version adds fields, which earlier files get by default. Version 1 names no version."""
 
 
 @frozen
@@ -114,6 +114,9 @@ class Memory:
     """Where the log ended when the engine was stopped for that rebuild."""
     stopped_for: tuple[str, ...] = ()
     """The rebuilds that this unit has taken part in since it last started its engine."""
+    repairs: dict[str, int] = field(default_factory=dict)
+    """When recent repairs started, by the hexadecimal ID of the member that each replaced."""
+    is_repairing: bool = False
     home_was_mount: bool = False
     """Whether storage was mounted at the home: an empty mount point is not an empty member."""
     former_home: str = ""
@@ -124,6 +127,12 @@ class Memory:
     """What the engine's histogram of log syncs showed at the look that gave `sync_p99_ms`."""
     sync_p99_ms: int = 0
     sync_measured_s: int = 0
+    live_sizes: dict[str, int] = field(default_factory=dict)
+    """The last hour's sizes of the live data, by Unix time."""
+    compacted_s: int = 0
+    compacted_from_bytes: int = 0
+    upkeep_failed_s: int = 0
+    """See `Usage`."""
     bucket_asked: str = ""
     """Hash of the bucket, keys and all, that was last asked whether it can be used."""
     bucket_asked_s: int = 0

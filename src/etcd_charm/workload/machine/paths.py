@@ -152,8 +152,13 @@ class Paths:
 
     @property
     def wake(self) -> Path:
-        """The script that gives the charm a hook when the engine has stopped by itself."""
+        """The script that gives the charm a hook when the engine has stopped or crashed."""
         return self.var / "wake.sh"
+
+    @property
+    def last_crash(self) -> Path:
+        """A file that the wake script touches when a crash of the engine triggers a hook."""
+        return self.var / "last-crash"
 
     @property
     def watch(self) -> Path:

@@ -12,9 +12,10 @@ import uuid
 from contextlib import suppress
 from pathlib import Path
 
+from etcd_charm.cluster.disk import DISK_FULL_INODES, Disk
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import DISK_FULL_INODES, DataState, Disk
-from etcd_charm.workload.machine import host
+from etcd_charm.cluster.facts import DataState
+from etcd_charm.workload.machine import damage_file, host
 from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
 
@@ -26,8 +27,8 @@ OWNER_FILE = "member-owner"
 """Names the machine whose member the data is: storage may come back to it under another name."""
 OUTLIVED_FILE = "outlived-rebuild"
 """Names the last rebuild after which the member was on the list."""
-DIVERGED_FILE = Path("member") / "diverged"
-"""Left by raftkvd where a majority had another state."""
+REPAIR_SUFFIX = "-repair"
+"""Ends the name of data that a repair set aside."""
 DATABASES = {"raftkv": Path("member/store"), "etcd": Path("member/snap/db")}
 """By which the data tells its engine; the first that is there counts."""
 MOVE_TIMEOUT_S = 3600.0
@@ -147,7 +148,7 @@ class DataDirectory:
             shutil.rmtree(fresh)
             raise NeedsOperator("the copy on the storage is not equal: the data stays where it is")
         if (target / DATA).is_dir():
-            (target / DATA).rmdir()  # empty: `check_target` saw to that
+            shutil.rmtree(target / DATA)  # it holds no data: `check_target` saw to that
         self._memory.change(moving_to=str(target))
         self.mark(target, (home / MARK_FILE).read_text().strip())
         if (home / OUTLIVED_FILE).is_file():
@@ -225,14 +226,12 @@ class DataDirectory:
         if restore is not None and restore.former_token == token:
             ours.add(restore.token)
         if mark.is_file() and mark.read_text().strip() in ours:
-            is_diverged = (home / DATA / DIVERGED_FILE).exists()
-            return DataState.DIVERGED if is_diverged else DataState.OURS
+            return DataState.OURS
         return DataState.FOREIGN
 
     def has_data(self, home: Path) -> bool:
-        """Whether the data directory in a home holds anything."""
-        data = home / DATA
-        return data.is_dir() and any(data.iterdir())
+        """Whether the data directory in a home holds more than a failed start leaves behind."""
+        return (home / DATA).is_dir() and _holds_data(home / DATA)
 
     def demand_engine(self, home: Path, engine: str) -> None:
         """Refuse data of the other engine: etcd writes into it before it gives up.
@@ -254,6 +253,7 @@ class DataDirectory:
         if home.parent == self._paths.var:
             host.ensure_directory(home, mode=0o755)
         data = home / DATA
+        damage_file.forget(data)
         host.ensure_directory(data, mode=0o700, user=USER, group=USER)
         self._memory.change(home=str(home), home_was_mount=home.is_mount())
         self.mark(home, token)
@@ -289,23 +289,37 @@ class DataDirectory:
         self.mark(storage, (storage / MARK_FILE).read_text().strip())
         self.link(storage)
 
-    def set_aside(self, storage: Path | None = None) -> Path | None:
+    def set_aside(self, storage: Path | None = None, *, is_repair: bool = False) -> Path | None:
         """Move the data out of the way and forget where it was; return its new place."""
-        aside = self._rename(self.choose_home(storage))
+        aside = self._rename(self.choose_home(storage), REPAIR_SUFFIX if is_repair else "")
         self._memory.change(
             home="", home_was_mount=False, first_start=None, force_alone=False, started_with=""
         )
         return aside
 
+    def list_repair_copies(self) -> list[Path]:
+        """Return the data that repairs have set aside, the oldest first."""
+        return sorted(self.choose_home(None).glob(f"aside-*{REPAIR_SUFFIX}"))
+
     def leave_local(self) -> None:
         """Move what lies on the machine's own disk out of the way of the unit that comes next."""
         self._rename(self._paths.local)
 
-    def _rename(self, home: Path) -> Path | None:
+    def _rename(self, home: Path, suffix: str = "") -> Path | None:
         if not self.has_data(home):
+            shutil.rmtree(home / DATA / "member", ignore_errors=True)  # a restore takes its place
             return None
         stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-        return (home / DATA).replace(home / f"aside-{stamp}")
+        return (home / DATA).replace(home / f"aside-{stamp}{suffix}")
+
+
+def _holds_data(directory: Path) -> bool:
+    with suppress(FileNotFoundError):  # the member has just replaced it
+        return any(
+            _holds_data(path) if path.is_dir() else not damage_file.is_record(path)
+            for path in directory.iterdir()
+        )
+    return True
 
 
 def _hash_tree(directory: Path) -> str:

@@ -135,11 +135,12 @@ def test_slow_cluster(juju, shell):
 def test_free_space(juju, shell, keys):
     keys.put("app/size", "small")
     page = Page("docs/how-to/free-space.md", shell)
-    page.run("alarm-list")
+    assert "active" in page.run("juju status")
+    assert "Avail" in page.run("df -h")
     assert "OLD REVISIONS" in run_on_unit(juju, "etcd/leader", page.prepare("raftkvctl usage"))
     page.run("quota=8G")
     wait_idle(juju)
-    page.run("alarm-disarm")
+    page.run("physical=true")
     page.end()
 
 

@@ -1,0 +1,29 @@
+"""Reading a member's Prometheus metrics."""
+
+import contextlib
+import http.client
+import re
+from typing import Final
+
+from etcd_charm.workload.backups.v2_keys import connect
+from kvclient import ClientTLS
+
+TIMEOUT_S: Final = 2.0
+
+
+def fetch(url: str, tls: ClientTLS) -> bytes:
+    """Return the page; empty if the member does not answer."""
+    if not url:
+        return b""
+    try:
+        with contextlib.closing(connect(url, tls, TIMEOUT_S)) as connection:
+            connection.request("GET", "/metrics")
+            return connection.getresponse().read()
+    except (OSError, http.client.HTTPException):
+        return b""
+
+
+def read_gauge(metrics: bytes, name: str) -> int:
+    """Return the value of a gauge without labels, or 0 if the page lacks it."""
+    found = re.search(rf"^{name} (\S+)$".encode(), metrics, re.MULTILINE)
+    return int(float(found[1])) if found else 0

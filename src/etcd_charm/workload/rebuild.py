@@ -1,0 +1,39 @@
+"""Stopping a member for a rebuild, and noting where its log ends."""
+
+from pathlib import Path
+
+from etcd_charm.cluster.errors import NeedsOperator
+from etcd_charm.cluster.facts import DataState, LogPosition, RebuildState
+from etcd_charm.workload.backups.restoring import Machine
+from etcd_charm.workload.machine import damage_file, host
+from etcd_charm.workload.machine.storage import DATA
+
+
+def stop(machine: Machine, rebuild_id: str, token: str, storage: Path | None) -> None:
+    """Stop the member, and remember the end of its log for the comparison.
+
+    Raises:
+        NeedsOperator: the log cannot be read. It may have writes that no other log has.
+    """
+    machine.service.stop()
+    position = _read_position(machine, token, storage)
+    machine.memory.change(
+        rebuild_id=rebuild_id,
+        rebuild_state=RebuildState.STOPPED.value,
+        log_term=position.term,
+        log_index=position.index,
+        stopped_for=(*machine.memory.load().stopped_for, rebuild_id),
+    )
+
+
+def _read_position(machine: Machine, token: str, storage: Path | None) -> LogPosition:
+    data = machine.data.choose_home(storage) / DATA  # not linked before its first start
+    try:
+        return machine.engine.read_position(data)
+    except host.ProgramFailed as error:
+        if machine.data.read_state(token, storage) is not DataState.OURS or damage_file.read(data):
+            return LogPosition()
+        raise NeedsOperator(
+            "the rebuild waits for this unit's log, which may be the most recent and cannot be "
+            f"read: repair it, or move the files of {data} away to go on without it ({error})"
+        ) from error

@@ -1,0 +1,68 @@
+"""Measuring a member's database, and carrying out the steps that free space in etcd's."""
+
+import time
+from typing import Final
+
+from etcd_charm.cluster.errors import Retry
+from etcd_charm.cluster.facts import ClusterView
+from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace
+from etcd_charm.cluster.usage import EarlyCompaction, Usage, add_sample, estimate_growth
+from etcd_charm.workload.admin import order_urls
+from etcd_charm.workload.engines.interface import Maintenance
+from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.member_metrics import read_gauge
+
+SHORT_HISTORY_S: Final = 3600
+"""How long the status mentions an early compaction by the charm: the default retention."""
+
+
+def measure(file: MemoryFile, metrics: bytes) -> Usage:
+    """Return the usage in a member's metrics, and remember its size for the trend."""
+    memory, now_s = file.load(), int(time.time())
+    in_use = "etcd_mvcc_db_total_size_in_use_in_bytes"
+    live_bytes = read_gauge(
+        metrics, in_use if memory.engine == "etcd" else "raftkv_live_data_bytes"
+    )
+    known = {int(at_s): size for at_s, size in memory.live_sizes.items()}
+    samples = add_sample(known, now_s, live_bytes) if live_bytes else known
+    if samples != known:
+        file.note(live_sizes={str(at_s): size for at_s, size in samples.items()})
+    was_compacted = 0 <= now_s - memory.compacted_s < SHORT_HISTORY_S
+    return Usage(
+        live_bytes=live_bytes,
+        growth_bytes_per_hour=estimate_growth(samples) if live_bytes else 0,
+        is_history_short=was_compacted or bool(read_gauge(metrics, "raftkv_history_shortened")),
+        compacted_revision=max(0, read_gauge(metrics, "etcd_debugging_mvcc_compact_revision")),
+        early_compaction=EarlyCompaction(memory.compacted_s, memory.compacted_from_bytes),
+        upkeep_failed_s=memory.upkeep_failed_s,
+    )
+
+
+def reclaim(
+    file: MemoryFile,
+    members: Maintenance,
+    step: CompactHistory | Defragment | DisarmNoSpace,
+    view: ClusterView,
+) -> None:
+    """Carry out a step.
+
+    Raises:
+        Retry: it failed. The failure is remembered, so that the next hook does not repeat it at once.
+    """
+    urls = order_urls(view)
+    try:
+        match step:
+            case CompactHistory(revision, in_use_bytes):
+                members.compact(urls, revision, physical=True)
+                file.note(compacted_s=int(time.time()), compacted_from_bytes=in_use_bytes)
+                members.save_applied_index(urls)  # etcd counts freed pages at its next write
+            case Defragment(member_id):
+                (member,) = (one for one in view.members if one.member_id == member_id)
+                members.defragment(member.client_urls[0])
+            case DisarmNoSpace():
+                members.save_applied_index(urls)
+                members.disarm_alarms(urls, only_nospace=True)
+                members.save_applied_index(urls)
+    except Retry:
+        file.note(upkeep_failed_s=int(time.time()))
+        raise
