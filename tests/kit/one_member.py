@@ -36,6 +36,7 @@ from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.range_cache import RangeCache
 from raftkv.store.v2.tree import TreeV2
 from raftkv.values import ClusterId, Index, Member, MemberId, Membership, Term
+from raftkv.watch.change_readers import ChangeReaders
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Message)
@@ -153,6 +154,8 @@ class OneMember:
         self.passwords: Any = KnownPasswords(b"key", self.run_in_background)
         self.watch_streams: set[Recheckable] = set()
         self.open_streams = OpenStreams()
+        self.change_readers = ChangeReaders()
+        self.is_history_shortened = False
         self.streams_needing_leader: WeakSet[Any] = WeakSet()
         self.audit: AuditSink | None = None
         self.audit_search = None
@@ -189,6 +192,9 @@ class OneMember:
         return 8192
 
     def used_bytes(self) -> int:
+        return 4096
+
+    def live_bytes(self) -> int:
         return 4096
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:

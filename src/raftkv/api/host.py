@@ -27,6 +27,7 @@ from raftkv.replica.state.standby import StandbyState
 from raftkv.replica.views import FollowerProgress, ReplicaViews
 from raftkv.store.range_cache import RangeCache
 from raftkv.values import ClusterId, MemberId, Membership, MembershipChange, Term
+from raftkv.watch.change_readers import ChangeReaders
 
 T = TypeVar("T")
 
@@ -158,6 +159,7 @@ class Host(Protocol):
     watch_streams: set[Recheckable]
     """Open Watch calls: they end when their user loses the right to them."""
     open_streams: OpenStreams
+    change_readers: ChangeReaders
     streams_needing_leader: WeakSet[Any]
     """Streams whose clients would rather try another member than wait for a leader here."""
     audit: AuditSink | None
@@ -218,6 +220,13 @@ class Host(Protocol):
 
     def used_bytes(self) -> int:
         """Bytes of it in use."""
+
+    def live_bytes(self) -> int:
+        """About how many of those a compaction of all history would leave."""
+
+    @property
+    def is_history_shortened(self) -> bool:
+        """Whether early compaction has made history shorter than configured."""
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         """Replicate and apply one command."""

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import lmdb
 
 from raftkv.backend import schema
+from raftkv.backend.checksums import Checksums, Corrections
 from raftkv.backend.directory import DATA, forget_lock, prepare, release
 from raftkv.backend.errors import CorruptionError, NoSpaceError, OverwrittenError, StorageError
 from raftkv.backend.schema import Table
@@ -37,6 +38,7 @@ _NO_LOCK_FILE: Final = "(no reader locks)"
 """LMDB's list of readers then."""
 _COMMIT_GAP_S: Final = 0.05
 """A commit is in the data file a moment before it is in the lock file."""
+_DAMAGE: Final = lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError
 
 if TYPE_CHECKING:
     from lmdb import _Database  # a name of the stub only
@@ -49,12 +51,19 @@ class Environment:
     """An open backend directory."""
 
     def __init__(
-        self, directory: Path, *, readonly: bool = False, readahead: bool = False
+        self,
+        directory: Path,
+        *,
+        readonly: bool = False,
+        readahead: bool = False,
+        is_copy: bool = False,
     ) -> None:
         """Open or create.
 
         With ``readahead`` the kernel reads the pages around each one that it lacks. That is many
         times as fast for reading all rows, and a waste of its cache for reading some.
+
+        With ``is_copy`` the caller copies the checksums along with the rows: new ones would hide damage.
 
         Raises:
             StorageError: unreadable, truncated, in use in an incompatible way, or of a newer format.
@@ -65,6 +74,10 @@ class Environment:
         """A descriptor of the data file that only syncs."""
         self._was_short = False
         """Whether a write came short since the last commit, although there was room when asked."""
+        self._checksums: Checksums | None = None
+        """Of the open transaction; None where none are kept."""
+        self._committed_checksums: Checksums | None = None
+        self._corrections: Corrections = {}
         try:
             demand_whole(directory / DATA)
             self._open(readonly=readonly, readahead=readahead)
@@ -78,6 +91,10 @@ class Environment:
             self._tables = {Table.META: self._env.open_db(b"meta", create=not readonly)}
             self._check_format(readonly=readonly)  # before anything is created
             self._open_tables(create=not readonly)
+            if not readonly and not is_copy:
+                with contextlib.closing(self.view()) as view:
+                    self._committed_checksums = Checksums.read(view)
+                self._checksums = self._committed_checksums.copy()
         except (lmdb.Error, OSError) as error:
             self._close_witness()
             raise _kind_of(error)(f"cannot open backend {directory}: {error}") from error
@@ -117,6 +134,11 @@ class Environment:
 
     def _open_tables(self, *, create: bool) -> None:
         """An older format has fewer tables; a directory that is only read stays so."""
+        with self._env.begin() as txn:
+            has_checksums = txn.get(schema.META_CHECKSUMS, db=self._tables[Table.META]) is not None
+            missing = [one for one in schema.REPLICATED if not txn.get(schema.TABLE_NAMES[one])]
+        if has_checksums and missing:
+            raise CorruptionError(f"{self.directory} has lost its table {missing[0].name.lower()}")
         for table, name in schema.TABLE_NAMES.items():
             with contextlib.suppress(lmdb.NotFoundError):
                 self._tables[table] = self._env.open_db(name, create=create)
@@ -137,22 +159,23 @@ class Environment:
 
     def write_rows(self, rows: Iterable[RowWrite]) -> None:
         """Put rows into the open write transaction (begun on demand). Writer thread only."""
+        checksums, tables = self._checksums or Checksums({}, ()), self._tables
         try:
             if self._write is None:
                 self._write = self._env.begin(write=True)
-            write = self._write
+            pop, replace = self._write.pop, self._write.replace
             for table, key, value in rows:
-                if value is None:
-                    write.delete(key, db=self._tables[table])
-                else:
-                    write.put(key, value, db=self._tables[table])
+                database = tables[table]
+                former = pop(key, database) if value is None else replace(key, value, database)
+                checksums.replace(table, key, former, value)
         except lmdb.Error as error:
             raise self._give_up("write", error) from error
 
-    def put_rows(
-        self, table: Table, rows: list[tuple[bytes, bytes]], *, append: bool = False
-    ) -> int:
-        """Put rows of one table; returns how many. Writer thread only."""
+    def put_index_entries(self, entries: list[tuple[bytes, bytes]]) -> None:
+        """Put rows into the index, in any order. Writer thread only."""
+        self._put_many(Table.INDEX, entries, append=False)
+
+    def _put_many(self, table: Table, rows: list[tuple[bytes, bytes]], *, append: bool) -> int:
         try:
             if self._write is None:
                 self._write = self._env.begin(write=True)
@@ -165,12 +188,14 @@ class Environment:
 
     def append_rows(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
         """Put rows whose keys are larger than all before: the cheap path of new revisions."""
-        added_count = self.put_rows(table, rows, append=True)
+        added_count = self._put_many(table, rows, append=True)
         if added_count != len(rows):  # LMDB passes over keys that are out of order
             raise StorageError(
                 f"{len(rows) - added_count} of {len(rows)} rows from {rows[0][0].hex()} on are not "
                 f"larger than all in the table {table.name.lower()}"
             )
+        if self._checksums is not None:
+            self._checksums.add(table, rows)
 
     def clear(self, table: Table) -> None:
         """Delete all rows of a table, however many. Writer thread only."""
@@ -180,6 +205,12 @@ class Environment:
             self._write.drop(self._tables[table], delete=False)
         except lmdb.Error as error:
             raise self._give_up("write", error) from error
+        if self._checksums is not None:
+            self._checksums.clear(table)
+
+    def correct_checksums(self, corrections: Corrections) -> None:
+        """Take what a check of this store has found; the next commit stores it. Any thread."""
+        self._corrections = corrections
 
     def _give_up(self, action: str, error: lmdb.Error) -> StorageError:
         """Abort the transaction, if it is still there; the error to be raised."""
@@ -187,7 +218,11 @@ class Environment:
         if write is not None:
             with contextlib.suppress(lmdb.Error):
                 write.abort()
+        if self._committed_checksums is not None:
+            self._checksums = self._committed_checksums.copy()
         text = f"backend {action} failed: {error}"
+        if isinstance(error, _DAMAGE):
+            return CorruptionError(text)
         if not self._is_want_of_space(error):
             return StorageError(text)
         text = f"no room on the disk of {self.directory}: {text}"
@@ -275,15 +310,27 @@ class Environment:
 
     def commit(self) -> None:
         """Commit and sync what was written. Writer thread only."""
-        write, self._write = self._write, None
+        write = self._write
         if write is None:
             return
         try:
+            self._store_checksums(write)
+            self._write = None
             write.commit()
             self._env.sync(True)  # metasync is off: this makes the meta page durable too
             self._was_short = False
         except lmdb.Error as error:
             raise self._give_up("commit", error) from error
+        if self._checksums is not None:
+            self._committed_checksums = self._checksums.copy()
+
+    def _store_checksums(self, write: lmdb.Transaction) -> None:
+        if self._checksums is None:
+            return
+        self._checksums.correct(self._corrections)
+        applied = schema.decode_number(self.read_written(Table.META, schema.META_APPLIED_INDEX))
+        row = self._checksums.encode(applied, self.count_written(Table.ROWS))
+        write.put(schema.META_CHECKSUMS, row, db=self._tables[Table.META])
 
     def view(self) -> View:
         """Open a read view of what is committed now."""
@@ -387,9 +434,20 @@ def read_position(path: Path) -> tuple[int, int]:
 
 
 def _kind_of(error: lmdb.Error | OSError) -> type[StorageError]:
-    """Whether an environment could not be opened because the disk is full."""
+    """Whether the store is damaged, its disk is full, or neither."""
+    if isinstance(error, _DAMAGE):
+        return CorruptionError
     is_full = says_full(error) if isinstance(error, OSError) else isinstance(error, lmdb.DiskError)
     return NoSpaceError if is_full or _QUOTA in str(error) else StorageError
+
+
+@contextlib.contextmanager
+def translating_errors(what_failed: str) -> Iterator[None]:
+    """Raise LMDB's errors as ``StorageError``, and as ``CorruptionError`` if they mean damage."""
+    try:
+        yield
+    except lmdb.Error as error:
+        raise _kind_of(error)(f"{what_failed}: {error}") from error
 
 
 class View:

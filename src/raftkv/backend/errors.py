@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+DAMAGE_EXIT_CODE: Final = 3
+"""Of a child process that has met a ``CorruptionError``."""
+
 
 class StorageError(Exception):
     """The disk or the file system refused; the daemon stops and keeps the files."""

@@ -132,7 +132,7 @@ class IndexWriter:
     def add(self, rows: Iterable[tuple[bytes, bytes]]) -> list[RowWrite]:
         """Write what belongs to new rows; returns it."""
         entries = sorted(self._entries(rows))
-        self._environment.put_rows(Table.INDEX, entries)
+        self._environment.put_index_entries(entries)
         return [(Table.INDEX, *entry) for entry in entries]
 
     def remove(self, row_ids: Iterable[int]) -> list[RowWrite]:

@@ -60,7 +60,10 @@ META_CHAIN: Final = b"chain"
 META_STANDBY: Final = b"standby"
 """Absent where no cluster ever followed another (``replica.state.standby_row``)."""
 
-LOCAL_META: Final = frozenset({META_CLUSTER_ID, META_MEMBER_ID})
+META_CHECKSUMS: Final = b"checksums"
+"""See ``checksums``."""
+
+LOCAL_META: Final = frozenset({META_CLUSTER_ID, META_MEMBER_ID, META_CHECKSUMS})
 """Facts about this directory, not about the replicated state: never part of a snapshot."""
 NUMBER: Final = struct.Struct(">Q")
 """``encode_number`` for loops over many rows."""

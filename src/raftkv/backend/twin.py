@@ -10,9 +10,10 @@ Everything here runs on the thread that owns the original's write transaction.
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
-from raftkv.backend import limits
+from raftkv.backend import limits, schema
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, RowWrite
 from raftkv.backend.errors import StorageError
@@ -36,7 +37,7 @@ class Twin:
         self.directory = directory
         self._original = original
         try:
-            self._environment = Environment(directory)
+            self._environment = Environment(directory, is_copy=True)
         except StorageError:
             remove(directory)
             raise
@@ -109,6 +110,9 @@ class Twin:
 
     def commit(self) -> None:
         """Make the copy durable: together with the original's commit it is the same state."""
+        with closing(self._original.view()) as view:
+            checksums = view.get(Table.META, schema.META_CHECKSUMS)
+        self._environment.write_rows([(Table.META, schema.META_CHECKSUMS, checksums)])
         self._environment.commit()
 
     def close(self) -> None:

@@ -499,8 +499,13 @@ def check_unused(directory: Path) -> None:
     Raises:
         LogInUse: one has.
     """
-    if (directory / _LOCK).exists():
+    if has_lock(directory):
         os.close(_take_lock(directory))
+
+
+def has_lock(directory: Path) -> bool:
+    """Whether a log was opened in this directory once."""
+    return (directory / _LOCK).exists()
 
 
 def _take_lock(directory: Path) -> int:

@@ -237,6 +237,17 @@ class LeaderTime:
 
 
 @frozen
+class HistoryNote:
+    """What the sender knows for early compaction; 0 where there is nothing to say."""
+
+    term: ClassVar[Term] = NO_TERM
+    needed_revision: int
+    """The oldest that one of its readers has yet to get."""
+    early_revision: int
+    """Of the last early compaction, while history is shorter than configured."""
+
+
+@frozen
 class Diverged:
     """Your state at ``index`` is not what a majority has: stop, and keep your files."""
 
@@ -269,4 +280,5 @@ Message = (
     | RowsMark
     | Diverged
     | LeaderTime
+    | HistoryNote
 )

@@ -106,6 +106,8 @@ class Effects:
     """This member was removed: answer what is pending, then stop for good."""
     diverged_at = 0
     """A majority has another state than this member at this index: stop now, keep all files."""
+    is_outdated = False
+    """With the above: this member lacks entries that it has acknowledged."""
 
     def __init__(self) -> None:
         self.persist: list[Persist] = []

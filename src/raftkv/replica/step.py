@@ -300,6 +300,7 @@ class Replica(ReplicaViews):
             self._core.receive(received.sender, message)
             if self._core.state.outputs.forgotten_at:
                 self._effects.diverged_at = self._core.state.outputs.forgotten_at
+                self._effects.is_outdated = True
         elif isinstance(message, Forward):
             self._receive_forward(received.sender, message)
         elif isinstance(message, ReadIndex):

@@ -24,6 +24,7 @@ from etcdwire.data_classes import frozen
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.members.forcing import read_membership
 from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
 from raftkv.server.join import REMEDY, Answer, fetch_members, refuse_if_seen
 from raftkv.server.peers.introductions import read_hello
 from raftkv.server.peers.links import RECONNECT_MAX_S
@@ -99,7 +100,8 @@ def check_not_called(config: Config, bound: Sequence[Bound], tls: ssl.SSLContext
             said = _hear(listener, tls if listeners[listener].is_tls else None)
             until_s = min(until_s + time.monotonic() - called_s, began_s + CALLED_WITHIN_MAX_S)
             if said.get("to") == own:
-                raise ConfigError(
+                raise NeedsRepairError(
+                    Reason.EMPTY,
                     f"member {own} has already been bootstrapped: member {said.get('from')} of "
                     f"its cluster calls it, but its disk is empty here. Mount its disk, or {REMEDY}. "
                     "To begin anew, stop the other members or give another --initial-cluster-token",
@@ -164,7 +166,8 @@ def _check_not_older(
     for asked in _ask(others, context):
         match = asked.answer.match_indexes.get(opened.member_id, 0)
         if asked.answer.cluster_id == opened.cluster_id and match > max(last, boot.applied):
-            raise ConfigError(
+            raise NeedsRepairError(
+                Reason.OUTDATED,
                 f"this disk ends at index {last}, but member {opened.member_id:x} acknowledged "
                 f"{match}, says {asked.url}: it is an older copy. Mount the right one, or {REMEDY}",
             )

@@ -9,16 +9,16 @@ from functools import partial
 from statistics import median
 from typing import Any, Final, Protocol
 
-from etcdwire.errors import NO_LEADER, RequestError
+from etcdwire.errors import NO_LEADER
 from etcdwire.messages import AlarmType
+from raftkv.api.admission import Mode
 from raftkv.api.audit.calls import audit_expired
 from raftkv.api.calls import has_confirmed_history, when_current
 from raftkv.api.host import Host, list_reached
 from raftkv.api.v3.watch import WatchStream
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm, encode_compact, encode_expire
-from raftkv.replica.inputs import Input, ProposeMembership, Scrubbed
-from raftkv.replica.members.levels import SCRUBS
+from raftkv.replica.inputs import Input, ProposeMembership
 from raftkv.replica.state.standby import Phase
 from raftkv.server.answers import notify_listener
 from raftkv.server.process.notify import describe_serving, notify_systemd
@@ -26,7 +26,6 @@ from raftkv.server.process.steady_clock import TELL_TIME_MS
 from raftkv.server.settings.config import Config
 from raftkv.server.slow_disk import SlowDisk
 from raftkv.store.upkeep.auto_compaction import AutoCompaction
-from raftkv.store.upkeep.hashes import KeyValueHash
 from raftkv.values import NO_MEMBER, Member, MembershipChange, MembershipChangeKind
 
 PUBLISH_RETRY_S: Final = 1.0
@@ -68,10 +67,7 @@ class Chores:
         self._sweep_tokens_at_ms = 0
         self._led_at_ms = monotonic_ms()
         self._progress_at_ms = self._led_at_ms + config.progress_ms
-        self._scrub_at_ms = self._led_at_ms + config.scrub_ms
-        self._scrubbing = machine.scrub
         self._serving = describe_serving(machine.standby)
-        self._rows: KeyValueHash | None = None
         self._slow_disk = SlowDisk(config.election_ms)
         self._compare_disks_at_ms = 0
         self._tell_time_at_ms = 0
@@ -88,7 +84,6 @@ class Chores:
         self._compact()
         self._tell_watches()
         self._confirm_history()
-        self._scrub()
         self._leave_slow_disk()
         self._tell_systemd()
 
@@ -186,7 +181,9 @@ class Chores:
             return
         mine = (host.member_id, AlarmType.NOSPACE) in host.machine.alarms.active
         used, quota = host.used_bytes(), host.limits.quota_bytes
-        if (used > quota and not mine) or (mine and used * 100 < quota * CLEAR_PERCENT):
+        if (not mine and Mode.OVER_QUOTA in host.mode) or (
+            mine and used * 100 < quota * CLEAR_PERCENT
+        ):
             _LOG.warning(
                 "%s alarm NOSPACE: %d of %d bytes are in use", "ending" if mine else "raising",
                 used, quota,
@@ -270,32 +267,3 @@ class Chores:
                 median(metrics.peer(to).appends) * 1000,
             )  # fmt: skip
             host.transfer_leadership(to, OwnWaiter())
-
-    def _scrub(self) -> None:
-        """As leader, ask for a scrub now and then; as anybody, read some rows of one under way."""
-        host = self._host
-        machine = host.machine
-        now = monotonic_ms()
-        if host.config.scrub_ms and now >= self._scrub_at_ms:
-            self._scrub_at_ms = now + host.config.scrub_ms
-            if self._leads and host.membership.level >= SCRUBS:
-                self._propose("scrub", bytes((CommandKind.SCRUB,)))
-        if machine.scrub != self._scrubbing:
-            self._scrubbing = machine.scrub
-            index, revision = machine.scrub
-            self._rows = None
-            if revision > machine.kv.compact_revision:
-                self._rows = KeyValueHash(machine.kv, revision)
-        rows = self._rows
-        if rows is None:
-            return
-        try:
-            if not rows.is_of(machine.kv):
-                self._rows = None  # a snapshot took the place of all rows
-            elif rows.step():
-                self._rows = None
-                index = self._scrubbing[0]
-                host.feed(Scrubbed(index, rows.compact_revision, rows.value))
-                _LOG.info("scrubbed the rows of revision %d", rows.revision)
-        except RequestError:
-            self._rows = None  # compacted meanwhile

@@ -47,6 +47,7 @@ from raftkv.server.answers import (
 from raftkv.server.chores import Chores, monotonic_ms
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.member_store import MemberStore
+from raftkv.server.disks.needs_repair import Reason, record_reason
 from raftkv.server.failures import notify_failed
 from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
@@ -275,14 +276,20 @@ class Driver:
         if effects.leadership_changed:
             self._note_leader()
         if effects.diverged_at:
-            data_dir.mark_diverged(host.config, effects.diverged_at)
-            host.stop(
-                f"at index {effects.diverged_at} a majority has another state than this member: "
-                "its files are kept; remove it, add it again with an empty directory", 1
-            )  # fmt: skip
+            self._stop_diverged(effects)
         if effects.removed:
             host.peers.leave()
         return follow
+
+    def _stop_diverged(self, effects: Effects) -> None:
+        detail = (
+            f"at index {effects.diverged_at} a majority has another state than this member: "
+            "its files are kept; remove it, add it again with an empty directory"
+        )
+        reason = Reason.OUTDATED if effects.is_outdated else Reason.DIVERGED
+        data_dir.mark_diverged(self._host.config, effects.diverged_at)
+        record_reason(self._host.store.files.member, reason, detail)
+        self._host.stop(detail, 1)
 
     def _trim(self, index: Index, needed_after: Index | None) -> None:
         """Cut the log, and keep aside what a follower lacks: no more than the state itself takes."""

@@ -12,6 +12,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
+from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.values import ClusterId, Member, MemberId
@@ -78,7 +79,8 @@ def refuse_if_seen(known: Member, url: str, answer: Answer) -> None:
         ConfigError: it did.
     """
     if known.client_urls or (answer.match_indexes.get(known.member_id) and not known.is_learner):
-        raise ConfigError(
+        raise NeedsRepairError(
+            Reason.EMPTY,
             f"member {known.member_id:x} has already been bootstrapped, says {url}, but its disk "
             f"is empty here: what it promised is lost. Mount its disk, or {REMEDY}",
         )

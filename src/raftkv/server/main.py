@@ -23,6 +23,7 @@ from raftkv.server.admission import check_not_called, check_not_seen, check_rest
 from raftkv.server.audit_log import AuditLog
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.data_dir import Opened
+from raftkv.server.disks.needs_repair import recording_reason
 from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
@@ -140,9 +141,28 @@ class _Daemon:
 
     def run(self) -> int:
         """Check, open, serve, stop."""
-        config = self._config
         # While SIGCHLD is ignored, as a parent may have left it, every child seems to have succeeded.
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        with recording_reason(data_dir.paths(self._config)[0]):
+            opened, contexts, bound, known = self._open()
+        if opened.repaired_bytes:
+            _LOG.warning("log: cut off %d bytes of an unfinished write", opened.repaired_bytes)
+        sys.setswitchinterval(SWITCH_INTERVAL_S)
+        sys.setrecursionlimit(sys.getrecursionlimit() + LOGGED_DEPTH_MAX)
+        loop = new_event_loop()
+        try:
+            recorder = loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
+            self._close_files(recorder)
+        finally:
+            loop.set_exception_handler(lambda *_: None)  # tasks that are cut off have not failed
+            loop.close()
+            if self._workers is not None:
+                self._workers.wait()
+        return 0
+
+    def _open(self) -> tuple[Opened, Contexts, Sequence[Bound], list[Member]]:
+        """Check flags, files and what the cluster knows; the last result is a joiner's peers."""
+        config = self._config
         data_dir.move_restored_log(config)
         is_restart = data_dir.has_member(config)
         if not is_restart:
@@ -163,7 +183,7 @@ class _Daemon:
                 check_not_called(config, bound, contexts.members)
                 data_dir.found_cluster(config)
             else:
-                data_dir.make_private(config)
+                data_dir.make_data_dir(config)
                 cluster_id, member_id, known = ask_members(config, contexts.dial)
                 data_dir.create_files(config, cluster_id, member_id, ())
         remove_leftovers(data_dir.paths(config)[0])
@@ -174,20 +194,7 @@ class _Daemon:
             force(opened, contexts.dial)
         elif is_restart:
             check_restart(config, opened, contexts.dial)
-        if opened.repaired_bytes:
-            _LOG.warning("log: cut off %d bytes of an unfinished write", opened.repaired_bytes)
-        sys.setswitchinterval(SWITCH_INTERVAL_S)
-        sys.setrecursionlimit(sys.getrecursionlimit() + LOGGED_DEPTH_MAX)
-        loop = new_event_loop()
-        try:
-            recorder = loop.run_until_complete(self._serve(loop, opened, contexts, bound, known))
-            self._close_files(recorder)
-        finally:
-            loop.set_exception_handler(lambda *_: None)  # tasks that are cut off have not failed
-            loop.close()
-            if self._workers is not None:
-                self._workers.wait()
-        return 0
+        return opened, contexts, bound, known
 
     async def _serve(
         self,

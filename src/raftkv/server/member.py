@@ -27,6 +27,7 @@ from raftkv.api.open_streams import OpenStreams
 from raftkv.api.turns import Turns
 from raftkv.api.waiters import OwnWaiter
 from raftkv.auth.tokens import SimpleTokens
+from raftkv.raft.messages import HistoryNote
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import StandbyState
 from raftkv.server.chores import Chores, monotonic_ms
@@ -40,13 +41,16 @@ from raftkv.server.peers.peers import Peers
 from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
 from raftkv.server.process.steady_clock import ToldTime
+from raftkv.server.quota import Quota
 from raftkv.server.readiness import Readiness
+from raftkv.server.scrubbing import Scrubbing
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.standby import make_standby
 from raftkv.server.successor import choose_successor
 from raftkv.store.range_cache import RangeCache
 from raftkv.values import NO_MEMBER, Member, MemberId, Membership, Term
+from raftkv.watch.change_readers import ChangeReaders
 
 SPACE_EVERY_S: Final = 1.0
 _LOG: Final = logging.getLogger("raftkv")
@@ -54,6 +58,11 @@ _LOG: Final = logging.getLogger("raftkv")
 
 class LocalMember:
     """Implements ``api.host.Host``. What one part serves alone is bound to that part's method."""
+
+    # The daemon sets these once it has opened their files.
+    audit: AuditSink | None = None
+    audit_search: host.AuditSearch | None = None
+    samples: host.Samples | None = None
 
     def __init__(
         self,
@@ -83,10 +92,8 @@ class LocalMember:
         self.lease_ttl_min_s = config.lease_ttl_min_s
         self.watch_streams: set[Recheckable] = set()
         self.open_streams = OpenStreams()
+        self.change_readers = ChangeReaders()
         self.streams_needing_leader: WeakSet[OutStream] = WeakSet()
-        self.audit: AuditSink | None = None
-        self.audit_search: host.AuditSearch | None = None
-        self.samples: host.Samples | None = None
         self.turns, self.catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
         self.replica = replica = make_replica(config, opened)
         self.driver = driver = Driver(self, replica, loop)
@@ -114,7 +121,8 @@ class LocalMember:
         self.defragment = store.flushing.defragment
         self.peers = Peers(self, replica, store, known_peers, peer_context)
         self.peer_trouble, self.progress = self.peers.trouble, replica.progress
-        self.chores = Chores(self)
+        self.chores, self._quota = Chores(self), Quota(self)
+        self._scrubbing = Scrubbing(self, store.files.member, threads.write)
         self.following = following = make_standby(self)
         self.following_progress, self.switch_over = following.report, following.switch_over
         self._tick_due, self._out_of_touch_at = 0.0, 0.0
@@ -147,7 +155,9 @@ class LocalMember:
         self._tick_due = now + heartbeat_s
         self.loop.call_later(heartbeat_s, self._tick)
         self.driver.tick(now)
+        self._quota.tick()
         self.chores.tick()
+        self._scrubbing.tick()
         self.following.tick()
         if not self.readiness.is_over:
             self.readiness.look()
@@ -206,6 +216,10 @@ class LocalMember:
         if self._time.is_shared:  # a wrong time that is only this member's shall end with it
             self._clock_note.keep(self._time.clock.find_lag())
 
+    def hear_history(self, sender: MemberId, note: HistoryNote) -> None:
+        """See ``peers.PeersOwner``."""
+        self._quota.hear(sender, note)
+
     # --- api.host.Host ----------------------------------------------------------------------
 
     def new_lease_id(self) -> int:
@@ -248,7 +262,7 @@ class LocalMember:
         store = self.store
         mode = Mode.DISK_FULL if store.space.is_full else NORMAL
         files = store.files
-        if files.used_bytes > self.limits.quota_bytes:
+        if files.used_bytes > self.limits.quota_bytes and self._quota.is_exceeded:
             mode |= Mode.OVER_QUOTA
         if files.thread.is_out_of_space:
             mode |= store.stall & Mode.STALLED
@@ -271,3 +285,12 @@ class LocalMember:
     def used_bytes(self) -> int:
         """Bytes of the backend in use, as of the last commit."""
         return self.store.files.used_bytes
+
+    def live_bytes(self) -> int:
+        """See ``api.host.Host``."""
+        return self._quota.live_bytes
+
+    @property
+    def is_history_shortened(self) -> bool:
+        """See ``api.host.Host``."""
+        return self._quota.is_history_shortened

@@ -4,10 +4,12 @@
 ``python -m raftkv.snapshot spool STORE FILE``   write one in our own form, for a member
 ``python -m raftkv.snapshot pages STORE FILE``   the same, for one that can open our files
 ``python -m raftkv.snapshot unpack FILE STORE``  verify one of a member and make a backend of it
+``python -m raftkv.snapshot check STORE``        compare the rows with their checksums
+``python -m raftkv.snapshot salvage STORE FILE`` as ``export``, even if they do not match
 
 A gigabyte is seconds of computing, which the member's loop and its clients must not feel. ``spool``
-and ``pages`` print what they have written as JSON. What went wrong stands in the last line of standard error; the
-exit code is then 1.
+and ``pages`` print what they have written as JSON, and ``check`` the corrections for unknown checksums.
+What went wrong stands in the last line of standard error. The exit code is then 1, or 3 for damage.
 """
 
 from __future__ import annotations
@@ -16,12 +18,14 @@ import json
 import os
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftkv.backend.errors import StorageError
+from raftkv.backend.checking import check_tables
+from raftkv.backend.errors import DAMAGE_EXIT_CODE, CorruptionError, StorageError
 from raftkv.snapshot.between_members import spool_file, spool_pages, unpack_file
-from raftkv.snapshot.export import export_file
+from raftkv.snapshot.export import export_file, reading
 
 NICE: Final = 10
 """The member itself and other programs have priority."""
@@ -31,7 +35,14 @@ def _tell(position: tuple[int, int]) -> None:
     print(json.dumps(dict(zip(("index", "term"), position, strict=True))))
 
 
-_VERBS: Final[dict[str, Callable[[Path, Path], object]]] = {
+def _check(store: Path) -> None:
+    with reading(store) as view:
+        print(json.dumps({table.name: value for table, value in check_tables(view).items()}))
+
+
+_VERBS: Final[dict[str, Callable[..., object]]] = {
+    "check": _check,
+    "salvage": partial(export_file, is_checked=False),
     "export": export_file,
     "spool": lambda store, target: _tell(spool_file(store, target)),
     "pages": lambda store, target: _tell(spool_pages(store, target)),
@@ -41,13 +52,13 @@ _VERBS: Final[dict[str, Callable[[Path, Path], object]]] = {
 
 def main() -> int:
     """Do it; the exit code."""
-    verb, source, target = sys.argv[1:]
+    verb, *paths = sys.argv[1:]
     os.nice(NICE)
     try:
-        _VERBS[verb](Path(source), Path(target))
+        _VERBS[verb](*map(Path, paths))
     except (StorageError, OSError, ValueError) as error:
         print(error, file=sys.stderr)
-        return 1
+        return DAMAGE_EXIT_CODE if isinstance(error, CorruptionError) else 1
     return 0
 
 

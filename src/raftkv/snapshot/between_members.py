@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 from raftkv.backend import schema
+from raftkv.backend.checking import check_tables
+from raftkv.backend.checksums import Checksums
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, read_position
 from raftkv.backend.index_building import prepare_index
@@ -20,10 +24,12 @@ def spool_file(store: Path, target: Path) -> tuple[int, int]:
     travels: the backend of a member under full writes does not grow meanwhile.
 
     Raises:
+        CorruptionError: the rows do not match their checksums.
         StorageError: the backend cannot be read.
         OSError: the file would fill the disk, or the target exists.
     """
     with reading(store) as view:
+        check_tables(view)
         with sparing_file(target) as file:
             for chunk in export_chunks(view):
                 file.write(chunk)
@@ -32,12 +38,15 @@ def spool_file(store: Path, target: Path) -> tuple[int, int]:
 
 def spool_pages(store: Path, target: Path) -> tuple[int, int]:
     """As ``spool_file``, for a member that can open our files."""
-    environment = Environment(store, readonly=True)
-    try:
-        with sparing_file(target) as file:
-            export_pages(environment, file)
-    finally:
-        environment.close()
+    with (
+        closing(Environment(store, readonly=True)) as environment,
+        closing(environment.view()) as view,
+        sparing_file(target) as file,
+        ThreadPoolExecutor(1) as threads,
+    ):
+        exported = threads.submit(export_pages, environment, file)
+        check_tables(view)
+        exported.result()
     return read_position(target)
 
 
@@ -57,6 +66,17 @@ def unpack_file(path: Path, directory: Path) -> None:
     try:
         if has_rows:
             import_file(path, environment, skip=schema.LOCAL_META)
+        _complete_checksums(environment)
         prepare_index(environment)
     finally:
         environment.close()
+
+
+def _complete_checksums(environment: Environment) -> None:
+    """Pages bring their checksums along, unless the sender's release keeps none."""
+    with closing(environment.view()) as view:
+        corrections = check_tables(view, Checksums.read(view).unknown)
+    if corrections:
+        environment.correct_checksums(corrections)
+        environment.write_rows(())
+        environment.commit()

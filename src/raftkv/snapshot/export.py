@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import is_v2_row
 from raftkv.backend import limits, schema
+from raftkv.backend.checking import check_tables
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
@@ -40,18 +41,22 @@ SPARED_PART: Final = 4
 """One in so many bytes that are free, but no more than the reserve, is left to the member."""
 
 
-def export_file(store: Path, target: Path) -> int:
+def export_file(store: Path, target: Path, *, is_checked: bool = True) -> int:
     """Write the present state of a backend; the file's size in bytes.
 
     Args:
         store: the backend's directory; a member may have it open.
         target: must not exist; made readable by its owner only.
+        is_checked: whether the rows have to match their checksums.
 
     Raises:
+        CorruptionError: they do not.
         StorageError: the backend cannot be read, or holds an incomplete copy of another cluster.
         OSError: the file would fill the disk, or the target exists.
     """
     with reading(store) as view:
+        if is_checked:
+            check_tables(view)
         standby = decode_standby_row(view.get(Table.META, schema.META_STANDBY) or b"")
         if standby.phase == Phase.COPYING:
             raise StorageError("this standby is being filled from its primary, try again later")

@@ -38,6 +38,9 @@ CACHE_BYTES_MAX = 16 << 20
 HASH_SLICE_BYTES = 1 << 20
 """Hashed per step: a millisecond, or ten where the disk has to be asked."""
 HASH_SLICE_ROWS = 2000
+HISTORY_SLICE_ROWS = 32
+HISTORY_SLICE_BYTES = 256 << 10
+"""Measured between two looks at the clock: each row may have to come from the disk."""
 USAGE_STEP_ROWS = 300
 USAGE_STEP_BYTES = 256 << 10
 """A step takes some milliseconds at most."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import subprocess
 from pathlib import Path
@@ -32,6 +33,17 @@ def start_refused(member: Process) -> str:
     return done.stderr
 
 
+def read_reason(member: Process) -> str | None:
+    """What ``member/needs-repair`` says."""
+    path = member.log.with_suffix("") / "member" / "needs-repair"
+    if not path.exists():
+        return None
+    found = json.loads(path.read_text())
+    assert found.keys() == {"version", "reason", "detail"}
+    assert found["version"] == 1
+    return found["reason"]
+
+
 def write(cluster: Cluster, count: int) -> None:
     with cluster.client() as client:
         for number in range(count):
@@ -48,7 +60,8 @@ def test_an_emptied_disk_is_refused_and_replaced(tmp_path: Path, state: str) -> 
         shutil.rmtree(tmp_path / "m2")
         member.arguments += ["--initial-cluster-state", state]
         assert "has already been bootstrapped" in start_refused(member)
-        assert not (tmp_path / "m2" / "member" / "wal").exists()
+        assert [path.name for path in (tmp_path / "m2").rglob("*")] == ["member", "needs-repair"]
+        assert read_reason(member) == "empty"
         with cluster.client(cluster.endpoints[:2]) as client:
             old = next(m for m in client.member_list() if m.name == "m2")
             client.member_remove(old.member_id)
@@ -58,6 +71,7 @@ def test_an_emptied_disk_is_refused_and_replaced(tmp_path: Path, state: str) -> 
         cluster.wait_healthy()
         with cluster.client(cluster.endpoints[2:]) as client:
             assert client.get(b"k19") == b"v19"
+        assert read_reason(member) is None
 
 
 @pytest.mark.long
@@ -91,6 +105,7 @@ def test_an_older_copy_of_a_disk_is_refused(tmp_path: Path) -> None:
         shutil.move(tmp_path / follower.name, tmp_path / "right")
         shutil.move(tmp_path / "old", tmp_path / follower.name)
         assert "it is an older copy" in start_refused(follower)
+        assert read_reason(follower) == "outdated"
         shutil.rmtree(tmp_path / follower.name)
         shutil.move(tmp_path / "right", tmp_path / follower.name)
         follower.start()
@@ -105,6 +120,7 @@ def test_a_member_whose_log_is_not_mounted_waits_for_it(tmp_path: Path) -> None:
         member.kill()
         disk.rename(tmp_path / "unmounted")
         assert "mount its disk" in start_refused(member)
+        assert read_reason(member) is None
         (tmp_path / "unmounted").rename(disk)
         cluster.start_members()
         with cluster.client() as client:
@@ -233,7 +249,7 @@ def is_stored(store: Path, value: bytes) -> bool:
 
 
 def plant_flip(store: Path) -> None:
-    """Change one stored value, as a rotten disk page or a defect would."""
+    """Change one stored value, and its checksum too, as a defect would."""
     environment = Environment(store)
     changed = [
         (Table.ROWS, key, row.replace(b"good", b"goof"))
@@ -307,5 +323,7 @@ def test_a_member_that_differs_is_stopped_by_the_next_write_that_shows_it(
             client.put(b"more", b"x")
         log = (tmp_path / f"{member.name}.log").read_text()
         assert "a majority has another state than this member" in log
+        assert read_reason(member) == "diverged"
         assert "its files are kept as they are" in start_refused(member)
+        assert read_reason(member) == "diverged"
         assert (store / "data.mdb").exists()

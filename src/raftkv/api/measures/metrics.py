@@ -136,6 +136,18 @@ FIGURES: Final = (
         lambda h: h.used_bytes(),
     ),
     Figure(
+        "raftkv_live_data_bytes",
+        "gauge",
+        "About how many bytes a compaction of all history would leave in use.",
+        lambda h: h.live_bytes(),
+    ),
+    Figure(
+        "raftkv_history_shortened",
+        "gauge",
+        "Whether early compaction has made history shorter than configured: 1 or 0.",
+        lambda h: int(h.is_history_shortened),
+    ),
+    Figure(
         "etcd_mvcc_put_total",
         "counter",
         "Keys written, here or by another member's clients.",

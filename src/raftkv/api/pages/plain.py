@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl, quote
 
 from etcdwire.messages import AlarmType
 from raftkv.api import gateway
+from raftkv.api.admission import Mode
 from raftkv.api.audit.calls import audit_reply
 from raftkv.api.host import Host
 from raftkv.api.measures import metrics
@@ -269,7 +270,7 @@ def _health(host: Host, request: HttpRequest, reply: HttpReply) -> None:
     """
     asked = parse_qsl(request.query)
     alarms = {AlarmType(kind).name for _, kind in host.machine.alarms.active if kind in (1, 2)}
-    if host.used_bytes() > host.limits.quota_bytes:
+    if Mode.OVER_QUOTA in host.mode:
         alarms.add(AlarmType.NOSPACE.name)
     alarms -= {value for name, value in asked if name == "exclude"}
     is_alone = next((value for name, value in asked if name == "serializable"), "") == "true"

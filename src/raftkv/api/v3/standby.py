@@ -146,6 +146,7 @@ def changes(host: Host, call: Call, data: bytes) -> None:
     stored. Without any, the answer comes after a second.
     """
     start_revision = decode_request(ChangesRequest, data).start_revision
+    host.change_readers.note(start_revision)
     host.call_later(GATHER_S, partial(_answer_changes, host, call, start_revision, GATHERS_MAX))
 
 

@@ -113,6 +113,11 @@ class WatchStream(StreamHandler):
             for cohort in self._cohorts.values()
         )
 
+    def list_needed(self, compacted: int) -> list[int]:
+        """The revisions from which the watches that are behind go on, if they still can."""
+        behind = (cohort.next_revision for cohort in self._cohorts.values())
+        return [revision for revision in behind if revision >= compacted]
+
     # --- requests ---------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:

@@ -33,6 +33,7 @@ from raftkv.raft.messages import (
     ForwardRefused,
     Heartbeat,
     HeartbeatReply,
+    HistoryNote,
     LeaderTime,
     LeaseAsk,
     LeaseReply,
@@ -101,6 +102,7 @@ _KINDS: Final[dict[type, int]] = {
     Diverged: 22,
     RowsMark: 23,  # from level 2 on
     LeaderTime: 24,  # from level 4 on
+    HistoryNote: 25,  # to peers that ask for it when they accept a connection
 }
 _APPEND_KIND: Final = 1
 
@@ -198,6 +200,8 @@ def _encode_body(message: Message) -> bytes:
         return _QQQ.pack(message.index, message.origin, message.chain)
     if isinstance(message, LeaderTime):
         return _QQ.pack(message.leader_term, message.now_ms)
+    if isinstance(message, HistoryNote):
+        return _QQ.pack(message.needed_revision, message.early_revision)
     if isinstance(message, Diverged):
         return _Q.pack(message.index)
     if isinstance(message, TransferRequest):
@@ -271,6 +275,7 @@ _DECODERS: Final[dict[int, Callable[[bytes], Message]]] = {
     22: lambda body: Diverged(*_Q.unpack(body)),
     23: lambda body: RowsMark(*_QQQ.unpack(body)),
     24: lambda body: LeaderTime(*_QQ.unpack(body)),
+    25: lambda body: HistoryNote(*_QQ.unpack(body)),
 }
 
 

@@ -5,6 +5,9 @@
 <data-dir>/member/incarnation   grows with each start: makes its proposals unique
 <data-dir>/member/stopped       see ``clean_stop``
 <data-dir>/member/clock         see ``clock_note``
+<data-dir>/member/scrubbed      see ``server.scrubbing``
+<data-dir>/member/loading       see ``start_check``
+<data-dir>/member/needs-repair  see ``needs_repair``
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from etcdwire.data_classes import changeable
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import V2Auth
 from raftkv.backend import schema
+from raftkv.backend.checksums import Corrections
 from raftkv.backend.directory import DATA, forget_lock, remove
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError as BackendError
@@ -37,7 +41,7 @@ from raftkv.lease.lessor import Lessor
 from raftkv.log import limits as log_limits
 from raftkv.log.errors import StorageError
 from raftkv.log.segment import list_segments, sync_directory, sync_names
-from raftkv.log.wal import Metadata, Wal, WalContents, check_unused, create_log
+from raftkv.log.wal import Metadata, Wal, WalContents, check_unused, create_log, has_lock
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.effects import Persist
 from raftkv.replica.inputs import Boot
@@ -46,7 +50,14 @@ from raftkv.replica.state.machine import Machine
 from raftkv.replica.state.standby_row import decode_standby_row
 from raftkv.server.disks.clean_stop import take_clean_stop
 from raftkv.server.disks.names import DIVERGED, INCARNATION, UNFINISHED
+from raftkv.server.disks.needs_repair import (
+    DAMAGE_REMEDY,
+    NeedsRepairError,
+    Reason,
+    read_reason,
+)
 from raftkv.server.disks.read_ahead import read_ahead
+from raftkv.server.disks.start_check import check_store, guarding_load
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config, check_log_place
 from raftkv.server.settings.flags import ConfigError
@@ -96,6 +107,8 @@ class Opened:
     machine: Machine
     boot: Boot
     repaired_bytes: int = 0
+    is_checked: bool = True
+    """Whether the start has compared all rows with their checksums."""
 
 
 def paths(config: Config) -> tuple[Path, Path]:
@@ -121,24 +134,30 @@ def has_member(config: Config) -> bool:
     has_log = _has_log(wal)
     if (config.data_dir / UNFINISHED).exists() and not has_store:
         raise _explain_unfinished(config)
+    has_run = (member / INCARNATION).exists()
     if has_log and not has_store:
-        raise ConfigError(
+        problem = (
             f"--data-dir {config.data_dir}: there is a log in {wal} but no store: the directory "
-            "is damaged or not mounted; nothing was changed",
+            "is damaged or not mounted; nothing was changed"
         )
+        raise NeedsRepairError(Reason.DAMAGED, problem) if has_run else ConfigError(problem)
     if has_log and not (store / DATA).stat().st_size:  # LMDB would make an empty store of it
-        raise ConfigError(
+        raise NeedsRepairError(
+            Reason.DAMAGED,
             f"{store / DATA} is empty: if it is a copy, copy it again; otherwise replace this "
             "member, or restore a snapshot; nothing was changed",
         )
-    has_had_log = (member / INCARNATION).exists() or _has_log(member / "wal")
+    has_had_log = has_run or _has_log(member / "wal")
     if has_store and not has_log and has_had_log:
-        raise _explain_missing_log(config)
+        error = _explain_missing_log(config)
+        is_lost = has_lock(wal) and not _has_log(member / "wal")  # else it may be elsewhere
+        raise NeedsRepairError(Reason.DAMAGED, str(error)) if is_lost else error
     if has_had_log and not has_store and config.is_new_cluster:  # who joins asks its cluster
-        raise ConfigError(
+        raise NeedsRepairError(
+            Reason.DAMAGED,
             f"--data-dir {config.data_dir} has had a member, but its store and its log are gone: if "
             f"it is a copy, copy it again; to begin with an empty cluster, move {member} away; "
-            "nothing was changed"
+            "nothing was changed",
         )
     return has_log and has_store
 
@@ -257,6 +276,28 @@ def exchange_stores(member: Path, new: Path) -> None:
         new.rename(store)
 
 
+def make_data_dir(config: Config) -> None:
+    """Make the data directory, empty and readable by its owner only.
+
+    Raises:
+        ConfigError: not possible, or it cannot be written.
+    """
+    with _naming_data_dir(config):
+        config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not os.access(config.data_dir, os.R_OK | os.W_OK | os.X_OK):
+            raise PermissionError(13, "Permission denied")
+
+
+@contextmanager
+def _naming_data_dir(config: Config) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if says_full(error):
+            raise _explain_no_room(Path(error.filename).parent) from None
+        raise ConfigError(f"--data-dir {config.data_dir}: {error.strerror}") from None
+
+
 def make_private(config: Config) -> None:
     """Make the directories of a new member, readable by their owner only.
 
@@ -267,16 +308,10 @@ def make_private(config: Config) -> None:
         ConfigError: not possible, or a restore or a backup has come first.
     """
     member, wal = paths(config)
-    try:
-        config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        member.mkdir(mode=0o700, exist_ok=True)
+    make_data_dir(config)
+    with _naming_data_dir(config):
         wal.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if not os.access(config.data_dir, os.R_OK | os.W_OK | os.X_OK):
-            raise PermissionError(13, "Permission denied")
-    except OSError as error:
-        if says_full(error):
-            raise _explain_no_room(Path(error.filename).parent) from None
-        raise ConfigError(f"--data-dir {config.data_dir}: {error.strerror}") from None
+        member.mkdir(mode=0o700, exist_ok=True)
     if (config.data_dir / UNFINISHED).exists():
         with suppress(OSError):
             member.rmdir()  # or the command could not be run again
@@ -328,8 +363,6 @@ def create_files(
     """
     member, wal_dir = paths(config)
     make_private(config)
-    with _naming_full(member, RESERVE_BYTES):
-        _create_store(config, cluster_id, member_id)
     metadata = Metadata(cluster_id, member_id)
     first = Persist(
         sequence=1,
@@ -338,8 +371,17 @@ def create_files(
         truncate_from=None,
         must_sync=True,
     )
-    with _naming_full(wal_dir, log_limits.SEGMENT_BYTES):
-        create_log(wal_dir, metadata, first)
+    is_empty = not any(member.iterdir())
+    try:
+        with _naming_full(member, RESERVE_BYTES):
+            _create_store(config, cluster_id, member_id)
+        with _naming_full(wal_dir, log_limits.SEGMENT_BYTES):
+            create_log(wal_dir, metadata, first)
+    except (ConfigError, OSError, StorageError, BackendError):
+        if is_empty and not _has_log(wal_dir):  # supervisors would take what is left for data
+            remove(member / "store")
+            shutil.rmtree(member, ignore_errors=True)
+        raise
 
 
 def _create_store(config: Config, cluster_id: ClusterId, member_id: MemberId) -> None:
@@ -392,8 +434,10 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         read_anew(member / "store" / "data.mdb")
     read_ahead(member / "store" / "data.mdb")
     wal, contents = Wal.open(wal_dir)
-    kv = _prepare_keys(member / "store", progress)
+    with guarding_load(member, progress):
+        kv, corrections, is_checked = _prepare_keys(member / "store", progress)
     environment = Environment(member / "store")
+    environment.correct_checksums(corrections)
     view = StoreView(environment.view())
     kv.use_view(view)
     metadata, hard_state = contents.metadata, contents.hard_state
@@ -424,6 +468,7 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         machine,
         boot,
         contents.repaired_bytes,
+        is_checked,
     )
 
 
@@ -435,6 +480,9 @@ def _check_own_log(config: Config, view: View, contents: WalContents) -> None:
     """
     log, log_term = contents.metadata, contents.hard_state.term
     member_id, cluster_id = map(view.number, (schema.META_MEMBER_ID, schema.META_CLUSTER_ID))
+    if not member_id:
+        problem = f"--data-dir {config.data_dir}: the store has lost its metadata"
+        raise NeedsRepairError(Reason.DAMAGED, f"{problem}; {DAMAGE_REMEDY}")
     if member_id != log.member_id:
         raise ConfigError(
             f"--data-dir {config.data_dir}: the store belongs to member {member_id:x} and the log "
@@ -452,7 +500,9 @@ def _check_own_log(config: Config, view: View, contents: WalContents) -> None:
     applied = view.number(schema.META_APPLIED_INDEX)
     if applied < contents.start_index:
         gap = describe_gap(applied, config.wal_dir, contents.start_index)
-        raise ConfigError(f"--data-dir {config.data_dir}: {gap}; nothing was changed")
+        raise NeedsRepairError(
+            Reason.OUTDATED, f"--data-dir {config.data_dir}: {gap}; nothing was changed"
+        )
 
 
 def describe_gap(applied: int, wal_dir: Path, log_start: int) -> str:
@@ -464,15 +514,19 @@ def describe_gap(applied: int, wal_dir: Path, log_start: int) -> str:
     )
 
 
-def _prepare_keys(store: Path, progress: StartProgress) -> KeyValueStore:
-    """Do the part of a start that may read all rows; the result needs a new view."""
+def _prepare_keys(store: Path, progress: StartProgress) -> tuple[KeyValueStore, Corrections, bool]:
+    """Do the part of a start that may read all rows: the keys, which need a new view, and what
+    ``check_store`` returns.
+    """
     with closing(Environment(store, readahead=True)) as environment:
+        corrections, is_checked = check_store(environment, progress)
         prepare_index(environment, partial(progress.tell, "indexing the store"))
         with closing(environment.view()) as view:
             total = view.count(Table.ROWS)
-            return _load_keys(
+            kv = _load_keys(
                 StoreView(view), lambda done: progress.tell("loading the store", done, total)
             )
+    return kv, corrections, is_checked
 
 
 def mark_diverged(config: Config, index: int) -> None:
@@ -485,7 +539,8 @@ def mark_diverged(config: Config, index: int) -> None:
 def _refuse_diverged(member: Path) -> None:
     path = member / DIVERGED
     if path.exists():
-        raise StorageError(
+        raise NeedsRepairError(
+            Reason.OUTDATED if read_reason(member) is Reason.OUTDATED else Reason.DIVERGED,
             f"{path}: at index {path.read_text().strip()} the members' majority had another state "
             "than this one; its files are kept as they are. Remove the member, add it again and "
             "start it with an empty directory",
@@ -552,12 +607,14 @@ def next_incarnation(member: Path, now_s: int = 0) -> int:
     the same width, so that one sector changes and nothing else.
 
     Raises:
-        StorageError: the file holds no number.
+        NeedsRepairError: the file holds no number.
     """
     path = member / INCARNATION
     text = path.read_text("ascii", "replace") if path.exists() else ""
     if text and not text.isdecimal():
-        raise StorageError(f"{path} is damaged: it holds {text[:20]!r}, not the number of a start")
+        raise NeedsRepairError(
+            Reason.DAMAGED, f"{path} is damaged: it holds {text[:20]!r}, not the number of a start"
+        )
     count = max(int(text or 0) + 1, now_s)
     is_in_place = len(text) == _INCARNATION_DIGITS
     target = path if is_in_place else path.with_suffix(".next")

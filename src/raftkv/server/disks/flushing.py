@@ -56,6 +56,7 @@ class _Commit:
     applied: Index
     waiting: list[Callable[[], None]]
     batch: FlushBatch
+    has_deletions: bool
 
 
 class Flushing:
@@ -97,6 +98,8 @@ class Flushing:
         self._uncommitted_rows: list[int] = []
         self._is_open = False
         """Whether the thread has something that no commit has followed yet, such as deletions."""
+        self._has_deletions = False
+        """Whether compacted rows are among that."""
         self._garbage = GarbageRows()
         self._forgotten = 0
         """Up to this revision, what may be forgotten is deleted."""
@@ -175,6 +178,13 @@ class Flushing:
     def _has_only_v2(self) -> bool:
         return not self._is_open and self._machine.has_only_v2_unflushed
 
+    @property
+    def has_forgotten_all(self) -> bool:
+        """Whether the last commit has no rows left that are compacted."""
+        kv = self._machine.kv
+        is_deleting = self._has_deletions or any(one.has_deletions for one in self._commits)
+        return kv.forgotten_until >= kv.compact_revision and not (self._garbage or is_deleting)
+
     def _look_soon(self) -> None:
         """Somebody waits."""
         if self._is_idle and self._next_look is not None:
@@ -227,6 +237,7 @@ class Flushing:
         others += unflushed.others
         batch = FlushBatch(rows, unflushed.is_anew, others, deleted)
         self._is_open = not commit
+        self._has_deletions |= bool(deleted)
         if commit:
             self._last_commit_s = self._loop.time()
             applied = self._replica.applied_index
@@ -238,8 +249,16 @@ class Flushing:
             batch.indexed = (applied, machine.kv.live_count, self._forgotten)
             self._committed_index = applied
             self._commits.append(
-                _Commit(machine.kv, self._uncommitted_rows, applied, self._when_committed, batch)
+                _Commit(
+                    machine.kv,
+                    self._uncommitted_rows,
+                    applied,
+                    self._when_committed,
+                    batch,
+                    self._has_deletions,
+                )
             )
+            self._has_deletions = False
             self._uncommitted_rows, self._when_committed = [], []
             batch.done = self._on_committed
         self._files.submit(batch)

@@ -10,14 +10,17 @@ from typing import Protocol
 
 from raftkv.api.admission import NORMAL, Mode, Verdict, Write, judge
 from raftkv.api.measures.counters import Metrics
+from raftkv.backend.errors import CorruptionError
 from raftkv.log.segment import sync_directory
 from raftkv.raft.messages import Append
 from raftkv.replica.inputs import Input, Synced
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.step import Replica
 from raftkv.server.disks.backend_hashes import BackendHashes
+from raftkv.server.disks.background_check import BackgroundCheck
 from raftkv.server.disks.data_dir import Opened, load_machine, paths
 from raftkv.server.disks.flushing import Flushing
+from raftkv.server.disks.needs_repair import DAMAGE_REMEDY, Reason, record_reason
 from raftkv.server.disks.snapshots.exports import Exports
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import Writers
@@ -64,7 +67,10 @@ class MemberStore:
         committed = self.flushing.when_committed
         self.hashes = BackendHashes(self.files, committed, loop.call_later)
         self.writers = Writers()
-        self.snapshots = SnapshotFiles(self.files, committed, self.writers)
+        self.snapshots = SnapshotFiles(self.files, committed, self.writers, self._damaged)
+        every_s = owner.config.scrub_ms / 1000
+        self._check = BackgroundCheck(self.files, self.snapshots, committed, every_s)
+        self._is_checked = opened.is_checked
         self.exports = Exports(self.files.member, self.snapshots)
         self._replica = replica
         self._entries_bytes = 0
@@ -114,7 +120,15 @@ class MemberStore:
 
     def disk_failed(self, error: Exception) -> None:
         """End the process: only a restart can tell what reached the disk."""
-        self._owner.stop(f"disk failure, files are kept as they are: {error}", 1)
+        if isinstance(error, CorruptionError):
+            self._damaged(error)
+        else:
+            self._owner.stop(f"disk failure, files are kept as they are: {error}", 1)
+
+    def _damaged(self, error: Exception) -> None:
+        detail = f"{self.files.directory} is damaged: {error}; {DAMAGE_REMEDY}"
+        record_reason(self.files.member, Reason.DAMAGED, detail)
+        self._owner.stop(detail, 1)
 
     def _on_disk(self) -> None:
         os.eventfd_read(self._notify_fd)
@@ -136,12 +150,14 @@ class MemberStore:
         self._owner.loop.add_reader(self._notify_fd, self._on_disk)
         self.files.thread.start()
         self.flushing.start()
+        self._check.start(is_due=not self._is_checked)
 
     def stop(self) -> None:
         """End who reads, write everything that is in memory, and close."""
         self._owner.loop.remove_reader(self._notify_fd)
         self.log.drop_kept()
         self.log.stop()
+        self._check.stop()
         self.writers.stop()
         self.exports.close()
         self.flushing.stop()

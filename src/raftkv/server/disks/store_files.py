@@ -17,6 +17,8 @@ from typing import Final
 
 from etcdwire.errors import ApiError, Code, UnavailableError
 from raftkv.api.measures.counters import Histogram
+from raftkv.backend import schema
+from raftkv.backend.checksums import Corrections
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError
@@ -76,6 +78,11 @@ class StoreFiles:
         """Where the files lie, for processes that read them."""
         return self.member / "store"
 
+    @property
+    def committed_revision(self) -> int:
+        """Of the commit that ``used_bytes`` belongs to."""
+        return self.view.view.number(schema.META_REVISION)
+
     def size_bytes(self) -> int:
         """Size of the data file."""
         return self._environment.size_bytes()
@@ -105,6 +112,10 @@ class StoreFiles:
         if batch.is_anew:
             self._end_defragmentation(INTERRUPTED)  # its copy is given up with the rows
         self.thread.submit(batch)
+
+    def correct_checksums(self, corrections: Corrections) -> None:
+        """Take what a check of the present files has found."""
+        self._environment.correct_checksums(corrections)
 
     def committed(self) -> None:
         """A transaction ended: see it, and let the next ones use the pages that nobody reads."""

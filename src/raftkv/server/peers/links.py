@@ -162,6 +162,7 @@ class PeerLink(asyncio.Protocol):
         """What the peer understands, as it said last; 0 until it has said so."""
         self.takes_pages = False
         """Whether it can open our store's files."""
+        self.takes_history_notes = False
         self._is_broken = False
         """A connection that stood has broken, and what follows is not known yet."""
         self._answer = b""
@@ -290,6 +291,7 @@ class PeerLink(asyncio.Protocol):
             self.level = level
             self._metrics.version = str(answer.get("version", ""))
             self.takes_pages = answer.get("pages") == FORM
+            self.takes_history_notes = bool(answer.get("history_notes"))
             self._is_accepted = True
             self._is_broken = False
             self._delay_s = RECONNECT_FIRST_S
@@ -580,7 +582,7 @@ class PeerConnection(asyncio.Protocol):
         introduction = read_json(line)
         problem = self._check(introduction)
         answer: dict[str, Any] = {"ok": True, "level": LEVEL, "pages": FORM}
-        answer["version"] = FULL_VERSION
+        answer |= {"version": FULL_VERSION, "history_notes": True}
         if not problem and introduction.get("kind") == "snapshot":
             try:
                 named = introduction.get("snapshot", {})

@@ -17,6 +17,7 @@ from raftkv.raft.messages import (
     AppendReply,
     Forward,
     HeartbeatReply,
+    HistoryNote,
     LeaderTime,
     LeaseAsk,
     Message,
@@ -70,6 +71,9 @@ class PeersOwner(Protocol):
 
     def follow_time(self, term: int, told_ms: int) -> None:
         """The leader says what time it is."""
+
+    def hear_history(self, sender: MemberId, note: HistoryNote) -> None:
+        """A peer says what it knows for early compaction."""
 
 
 def describe_removal(
@@ -198,6 +202,13 @@ class Peers:
         self.send([(i, time_now) for i in levels])
         return True
 
+    def tell_history(self, note: HistoryNote) -> None:
+        """Tell the members that understand it."""
+        links = self._links.items()
+        self.send(
+            [(i, note) for i, link in links if link.takes_history_notes and not link.trouble]
+        )
+
     def leave(self) -> None:
         """This member has applied its removal: it ends, unless its vote may be needed once more.
 
@@ -287,6 +298,9 @@ class Peers:
             elif type(message) is LeaderTime:
                 if message.leader_term >= self.term:
                     self._owner.follow_time(message.leader_term, message.now_ms)
+                continue
+            elif type(message) is HistoryNote:
+                self._owner.hear_history(sender, message)
                 continue
             received.append(PeerMessage(sender, message))
         self._owner.feed_messages(received)

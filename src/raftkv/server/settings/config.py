@@ -149,6 +149,7 @@ class Config:
     progress_ms: int
     scrub_ms: int
     """Between two scrubs; 0 for none."""
+    early_compaction: bool
     compaction_mode: Mode
     compaction_retention: int
     """Milliseconds or revisions; 0 for never."""
@@ -251,6 +252,7 @@ def check(raw: RawConfig) -> Config:
         slow_turn_s=_duration_s(raw, "experimental-warning-apply-duration"),
         progress_ms=max(_duration_ms(raw, "experimental-watch-progress-notify-interval"), 100),
         scrub_ms=_duration_ms(raw, "experimental-corrupt-check-time"),
+        early_compaction=raw.switch("early-compaction"),
         compaction_mode=mode,
         compaction_retention=retention,
         audit=read_audit_settings(raw),

@@ -121,6 +121,11 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
             "0",
             "history to keep: hours, a duration or revisions; 0: all",
         ),
+        Flag(
+            "early-compaction",
+            True,
+            "with a retention: drop the oldest history before it fills the quota",
+        ),
         Flag("snapshot-count", 100000, "log entries kept for lagging members"),
         Flag(
             "snapshot-rate",
@@ -151,7 +156,7 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
         Flag(
             "experimental-corrupt-check-time",
             "1h",
-            "time between comparisons of all rows among members; 0s: never",
+            "time between scrubs, which check all rows and compare members; 0s: never",
         ),
         Flag(
             "experimental-warning-apply-duration",

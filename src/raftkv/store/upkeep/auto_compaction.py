@@ -12,7 +12,7 @@ from collections import deque
 from typing import Final
 
 REVISION_EVERY_MS: Final = 300_000
-"""Revision mode looks this often, as etcd does."""
+"""Revision mode looks this often, and a new leader waits as long, as in etcd."""
 SAMPLE_MIN_MS: Final = 1_000
 SAMPLE_MAX_MS: Final = 360_000
 SAMPLES: Final = 10
@@ -34,7 +34,8 @@ class AutoCompaction:
         self._mode = mode
         self._retention = retention
         self._samples: deque[tuple[int, int]] = deque()
-        self._next_ms = 0
+        self._next_ms: int | None = None
+        """None while this member does not lead."""
 
     def step(self, now_ms: int, revision: int, *, leads: bool) -> int:
         """The revision to compact to now, 0 for none; the same again, as a proposal may be refused."""
@@ -42,8 +43,10 @@ class AutoCompaction:
             return 0
         if not leads:
             self._samples.clear()
-            self._next_ms = 0
+            self._next_ms = None
             return 0
+        if self._next_ms is None:  # clients are resuming their watches just now
+            self._next_ms = now_ms + (REVISION_EVERY_MS if self._mode is Mode.REVISION else 0)
         if now_ms < self._next_ms:
             return 0
         if self._mode is Mode.PERIODIC:

@@ -40,6 +40,18 @@ class KeyValueHash:
         self.compact_revision = store.compact_revision
         self._next = 0
         self._crc = crc32c(b"key")
+        self._is_held = False
+
+    def hold(self) -> None:
+        """Keep the rows that count now, whatever is compacted, until ``release``."""
+        self._is_held = True
+        self._store.current.hold(self.compact_revision)
+
+    def release(self) -> None:
+        """End a ``hold``, if there is one."""
+        if self._is_held:
+            self._is_held = False
+            self._store.current.release(self.compact_revision)
 
     def is_of(self, store: KeyValueStore) -> bool:
         """Whether this store's rows are hashed."""
@@ -57,7 +69,7 @@ class KeyValueHash:
             RequestError: the revision was compacted meanwhile.
         """
         store = self._store.current
-        if store.compact_revision != self.compact_revision:
+        if store.compact_revision != self.compact_revision and not self._is_held:
             if store.compact_revision > self.revision:
                 raise COMPACTED.copy()
             self.compact_revision = store.compact_revision  # other rows count now: start again

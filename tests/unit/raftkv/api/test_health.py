@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 
@@ -64,7 +63,7 @@ def test_alarms_may_be_left_out(path: str, status: int) -> None:
 
 def test_a_member_above_its_quota_is_not_healthy_before_its_alarm_comes() -> None:
     member = OneMember()
-    member.limits = replace(member.limits, quota_bytes=member.used_bytes() - 1)
+    member.is_full = True
     assert ask(member, "GET /health")[0] == 503
     assert ask(member, "GET /health?exclude=NOSPACE")[0] == 200
 

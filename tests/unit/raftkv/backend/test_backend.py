@@ -107,11 +107,14 @@ def test_a_view_stays_as_it_was_until_renewed(tmp_path: Path) -> None:
 class ShortWrite:
     """What LMDB says when the file system took a part of what was written."""
 
+    def __init__(self, transaction: lmdb.Transaction) -> None:
+        self._transaction = transaction
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._transaction, name)
+
     def commit(self) -> None:
         raise lmdb.Error("mdb_txn_commit: Input/output error")
-
-    def abort(self) -> None:
-        """It is gone."""
 
 
 def test_a_disk_that_was_full_for_a_moment_is_not_taken_for_a_broken_one(tmp_path: Path) -> None:
@@ -119,7 +122,7 @@ def test_a_disk_that_was_full_for_a_moment_is_not_taken_for_a_broken_one(tmp_pat
     environment = Environment(tmp_path / "store")
 
     def fail() -> None:
-        environment._write = cast(lmdb.Transaction, ShortWrite())
+        environment._write = cast(lmdb.Transaction, ShortWrite(environment._env.begin(write=True)))
         environment.commit()
 
     for _ in range(2):

@@ -17,6 +17,7 @@ from raftkv.raft.messages import (
     ForwardRefused,
     Heartbeat,
     HeartbeatReply,
+    HistoryNote,
     LeaderTime,
     LeaseAsk,
     LeaseReply,
@@ -73,6 +74,7 @@ MESSAGES: list[Message] = [
     Diverged(_BIG),
     RowsMark(_BIG, 0, 0xFFFFFFFF),
     LeaderTime(TERM, _BIG),
+    HistoryNote(_BIG, 0),
     LeaseReply(_BIG, ((0, 0), (-5, (1 << 63) - 1))),
 ]
 

@@ -31,11 +31,21 @@ def test_a_new_leader_begins_anew_and_keeps_longer() -> None:
 
 def test_so_many_revisions_stay() -> None:
     compaction = AutoCompaction(Mode.REVISION, 1000)
+    assert compaction.step(-REVISION_EVERY_MS, 500, leads=True) == 0
     assert compaction.step(0, 500, leads=True) == 0
     assert compaction.step(1, 5000, leads=True) == 0  # not looked at yet
     assert compaction.step(REVISION_EVERY_MS, 5000, leads=True) == 4000
     assert compaction.step(REVISION_EVERY_MS + 1, 5000, leads=True) == 0
     assert compaction.step(2 * REVISION_EVERY_MS, 5000, leads=True) == 4000, "perhaps refused"
+
+
+def test_a_new_leader_waits_five_minutes_in_revision_mode() -> None:
+    compaction = AutoCompaction(Mode.REVISION, 10)
+    for began in (0, 60 * MINUTE):
+        assert compaction.step(began, 41, leads=False) == 0
+        assert compaction.step(began + 1, 41, leads=True) == 0
+        assert compaction.step(began + 5 * MINUTE, 41, leads=True) == 0
+        assert compaction.step(began + 5 * MINUTE + 1, 41, leads=True) == 31
 
 
 def test_a_refused_compaction_is_repeated_though_nothing_is_written() -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftkv.server.disks.snapshots.writers import WriterError, Writers
+from raftkv.server.disks.snapshots.writers import DamageError, WriterError, Writers
 from raftkv.server.disks.store_files import MOVED, Commit, StoreFiles
 
 SPACE_EVERY_S: Final = 0.5
@@ -19,12 +20,24 @@ SPACE_EVERY_S: Final = 0.5
 class SnapshotFiles:
     """Lets a process read the store's files as one state."""
 
-    def __init__(self, files: StoreFiles, when_committed: Commit, writers: Writers) -> None:
+    def __init__(
+        self,
+        files: StoreFiles,
+        when_committed: Commit,
+        writers: Writers,
+        damaged: Callable[[Exception], None] = lambda _: None,
+    ) -> None:
+        """``damaged`` is called when a process finds the store damaged."""
+        self._damaged = damaged
         self._files = files
         self._when_committed = when_committed
         self._writers = writers
 
-    async def write(self, verb: str, target: Path) -> bytes:
+    async def check(self) -> bytes:
+        """Have them compared with their checksums; otherwise as ``write``."""
+        return await self.write("check")
+
+    async def write(self, verb: str, *targets: Path) -> bytes:
         """Run a writer (``raftkv.snapshot``) on them; what it printed.
 
         Should another store take their place meanwhile, it writes again: it may have read of both.
@@ -36,9 +49,11 @@ class SnapshotFiles:
             await self._await_commit()
             reading = _Reading(self._files)
             try:
-                printed = await self._writers.run(verb, self._files.directory, target)
-            except WriterError:
+                printed = await self._writers.run(verb, self._files.directory, *targets)
+            except WriterError as error:
                 if not reading.is_over:
+                    if isinstance(error, DamageError) and self._files.is_in_place():
+                        self._damaged(error)
                     raise
             else:
                 if not self._files.is_in_place():
@@ -47,7 +62,8 @@ class SnapshotFiles:
                     return printed
             finally:
                 reading.release()
-            await asyncio.to_thread(target.unlink, missing_ok=True)
+            for target in targets:
+                await asyncio.to_thread(target.unlink, missing_ok=True)
 
     async def _await_commit(self) -> None:
         """Wait until the files have all that is applied now.

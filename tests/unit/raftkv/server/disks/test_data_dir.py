@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.log.errors import StorageError
 from raftkv.server.disks.data_dir import (
     found_cluster,
     has_member,
@@ -18,6 +17,7 @@ from raftkv.server.disks.data_dir import (
     open_files,
     paths,
 )
+from raftkv.server.disks.needs_repair import NeedsRepairError
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
@@ -55,7 +55,7 @@ def test_a_start_is_numbered_by_the_clock(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_a_count_that_is_no_text_is_named(tmp_path: Path) -> None:
     (tmp_path / "incarnation").write_bytes(b"\xe2\0")
-    with pytest.raises(StorageError, match="incarnation is damaged"):
+    with pytest.raises(NeedsRepairError, match="incarnation is damaged"):
         next_incarnation(tmp_path)
 
 
@@ -77,7 +77,7 @@ def test_a_start_takes_no_new_room(tmp_path: Path) -> None:
 
 def test_a_damaged_count_is_refused(tmp_path: Path) -> None:
     (tmp_path / "incarnation").write_text("x7")
-    with pytest.raises(StorageError, match="damaged: it holds 'x7'"):
+    with pytest.raises(NeedsRepairError, match="damaged: it holds 'x7'"):
         next_incarnation(tmp_path)
 
 

@@ -1,0 +1,183 @@
+"""A member's quota: how much of it is live data, and compacting early so that history never fills it.
+
+Each member decides for its own quota, and proposes the same command as automatic compaction does. Members
+tell each other which revisions their readers still need (``HistoryNote``).
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Final, Protocol
+
+from raftkv.api.host import Host
+from raftkv.api.v3.watch import WatchStream
+from raftkv.api.waiters import OwnWaiter
+from raftkv.raft.messages import HistoryNote
+from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.replica.state.standby import Phase
+from raftkv.server.chores import CLEAR_PERCENT, monotonic_ms
+from raftkv.server.disks.member_store import MemberStore
+from raftkv.server.peers.peers import Peers
+from raftkv.server.settings.config import Config
+from raftkv.store.upkeep.early_compaction import Retention, choose_revision
+from raftkv.store.upkeep.history_size import HistorySize
+from raftkv.values import NO_MEMBER, MemberId
+
+PRESSURE_PERCENT: Final = 60
+"""Of the quota: from here on all history is measured at once, however long that takes."""
+CALM_SLICE_S: Final = 0.0005
+"""Spent on measuring in each tick; it covers about a thousand writes a second."""
+PRESSED_SLICE_S: Final = 0.003
+OVERDRAFT_BYTES_MIN: Final = 256 << 20
+"""History may exceed the quota by this or by the quota itself, until its compaction has freed the pages."""
+NOTE_EVERY_MS: Final = 500
+_NO_NOTE: Final = HistoryNote(0, 0)
+_LOG: Final = logging.getLogger("raftkv.quota")
+
+
+class QuotaHost(Host, Protocol):
+    """What the quota needs of the member besides."""
+
+    config: Config
+    store: MemberStore
+    peers: Peers
+
+
+class Quota:
+    """Measures history, and compacts it under pressure."""
+
+    def __init__(self, host: QuotaHost) -> None:
+        self._host = host
+        self._begin()
+
+    def _begin(self) -> None:
+        """Forget everything: revisions have another meaning in another store."""
+        host = self._host
+        self._history = HistorySize(host.machine.kv)
+        self._retention = Retention(host.config.compaction_mode, host.config.compaction_retention)
+        self.live_bytes = host.used_bytes()
+        """About what a compaction of all history would leave."""
+        self._has_settled = self._is_live_beyond = False
+        self._is_measuring = self._is_proposing = False
+        self._early_revision = 0
+        self._needed: dict[MemberId, tuple[int, int]] = {}
+        """The oldest revision that each peer's readers need, and until when that holds."""
+        self._note_at_ms = 0
+
+    @property
+    def _may_compact(self) -> bool:
+        config = self._host.config
+        is_on = config.early_compaction and config.compaction_retention > 0
+        return is_on and self._host.machine.standby.phase == Phase.PRIMARY
+
+    @property
+    def is_exceeded(self) -> bool:
+        """Whether more is in use than the quota allows, and no early compaction is about to end that."""
+        quota = self._host.limits.quota_bytes
+        excess = self._host.used_bytes() - quota
+        return excess > 0 and (
+            self._is_live_beyond
+            or not self._may_compact
+            or excess > max(quota, OVERDRAFT_BYTES_MIN)
+        )
+
+    @property
+    def is_history_shortened(self) -> bool:
+        """Whether an early compaction has removed revisions that the retention would still keep."""
+        return self._early_revision > self._retention.expired
+
+    def hear(self, sender: MemberId, note: HistoryNote) -> None:
+        """Take a peer's note."""
+        self._needed[sender] = note.needed_revision, monotonic_ms() + 4 * NOTE_EVERY_MS
+        if note.early_revision <= self._host.machine.kv.compact_revision:
+            self._early_revision = max(self._early_revision, note.early_revision)
+
+    def tick(self) -> None:
+        """Measure some history, and compact if that is due."""
+        host, now_ms = self._host, monotonic_ms()
+        if not self._history.is_of(host.machine.kv):
+            self._begin()
+        if host.machine.kv.refusal is not None:  # a standby is being filled
+            self.live_bytes = host.used_bytes()
+            return
+        self._retention.follow(now_ms, host.machine.kv.revision)
+        if now_ms >= self._note_at_ms:
+            self._note_at_ms = now_ms + NOTE_EVERY_MS
+            self._needed = {peer: one for peer, one in self._needed.items() if one[1] > now_ms}
+            early = self._early_revision if self.is_history_shortened else 0
+            note = HistoryNote(min(self._list_needed_here(), default=0), early)
+            if note != _NO_NOTE:
+                host.peers.tell_history(note)
+        is_pressed = host.used_bytes() * 100 >= host.limits.quota_bytes * PRESSURE_PERCENT
+        if not (is_pressed and self._may_compact):
+            self._measure(CALM_SLICE_S)
+        elif not self._is_measuring:
+            self._is_measuring = True
+            host.catch_ups.add(self._relieve)
+
+    def _measure(self, for_s: float) -> bool:
+        """Return whether all history is measured that the bytes in use include."""
+        store, history = self._host.store, self._history
+        until, end_s = store.files.committed_revision, time.monotonic() + for_s
+        while not (is_done := history.measure(until)) and time.monotonic() < end_s:
+            pass
+        is_settled = store.flushing.has_forgotten_all  # else compacted rows would count as live
+        if is_settled or not self._has_settled:
+            self.live_bytes = max(store.files.used_bytes - history.estimate_bytes(until), 0)
+        if is_settled and is_done:
+            self._is_live_beyond = self.live_bytes >= self._host.limits.quota_bytes
+        self._has_settled |= is_settled
+        return is_done
+
+    def _relieve(self) -> bool:
+        """Measure one slice and decide; return whether more is to be measured."""
+        host = self._host
+        self._is_measuring = False
+        if not self._history.is_of(host.machine.kv) or not self._may_compact:
+            return False
+        self._is_measuring = not self._measure(PRESSED_SLICE_S)
+        if host.store.flushing.has_forgotten_all and host.leader_id != NO_MEMBER:
+            self._compact()
+        return self._is_measuring
+
+    def _compact(self) -> None:
+        host = self._host
+        used, quota = host.used_bytes(), host.limits.quota_bytes
+        limit = quota * CLEAR_PERCENT // 100 if host.machine.alarms.is_full else quota
+        if self._is_proposing or not choose_revision(self._history, used, limit, 0):
+            return
+        compacted = host.machine.kv.compact_revision
+        elsewhere = [
+            revision for revision, _ in self._needed.values() if revision >= max(compacted, 1)
+        ]
+        needed = min([*self._list_needed_here(), *elsewhere], default=0)
+        revision = choose_revision(self._history, used, limit, needed)
+        if revision <= compacted:
+            return
+
+        def note(result: object) -> None:
+            if not isinstance(result, Exception):  # another member may have been faster
+                self._early_revision = revision
+                _LOG.info(
+                    "compacted early up to revision %d: %d of %d bytes were in use",
+                    revision,
+                    used,
+                    quota,
+                )
+
+        def end() -> None:
+            self._is_proposing = False
+
+        self._is_proposing = True
+        host.propose(encode_compact(revision, CommandKind.MEMBER_COMPACT), OwnWaiter(end, note))
+
+    def _list_needed_here(self) -> list[int]:
+        """The revisions from which this member's watches, archivers and standbys go on reading."""
+        host = self._host
+        compacted = host.machine.kv.compact_revision
+        needed = host.change_readers.list_needed(compacted)
+        for stream in host.watch_streams:
+            if isinstance(stream, WatchStream):
+                needed += stream.list_needed(compacted)
+        return needed

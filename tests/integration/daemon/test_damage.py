@@ -1,0 +1,283 @@
+"""A member notices damage to its own data, stops before it serves it, and says why."""
+
+import os
+import shutil
+import urllib.request
+
+import pytest
+
+from kvclient import Unavailable
+from raftkv.backend.schema import Table
+from raftkv.server.disks.snapshots.writers import Writer
+from raftkv.snapshot.export import reading
+from tests.integration.daemon.test_lost_disks import is_stored, read_reason, start_refused
+from tests.kit.releases import unpack_release
+from tests.kit.servers import SOURCES, Cluster
+from tests.kit.waiting import wait_for
+
+WITHOUT_CHECKSUMS = "6cec0a17"
+VALUE = b"precious-value"
+
+
+def store_of(member):
+    return member.log.with_suffix("") / "member" / "store"
+
+
+def overwrite(path, old=VALUE, new=b"poisoned-value"):
+    """Change bytes in place, as a disk would."""
+    data = path.read_bytes()
+    assert old in data
+    with path.open("r+b") as file:
+        at = -1
+        while (at := data.find(old, at + 1)) >= 0:
+            os.pwrite(file.fileno(), new, at)
+
+
+def fill(cluster, count=50):
+    with cluster.client() as client:
+        client.put(b"state", VALUE)
+        for number in range(count):
+            client.put(b"k%d" % number, b"v" * 200)
+
+
+def wait_logged(member, text):
+    wait_for(lambda: text in member.log.read_text(), 30, text)
+
+
+def wait_stopped_as_damaged(member):
+    assert member.process.wait(30) == 1
+    assert read_reason(member) == "damaged"
+
+
+def use_release(tmp_path):
+    (tmp_path / "release").mkdir()
+    if not unpack_release(WITHOUT_CHECKSUMS, tmp_path / "release", "src"):
+        pytest.skip("this clone lacks the release")
+    return str(tmp_path / "release" / "src")
+
+
+def test_a_changed_value_stops_the_start_until_good_data_is_back(tmp_path):
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        fill(cluster)
+        member.stop()
+        data = store_of(member) / "data.mdb"
+        overwrite(data)
+        for _ in range(2):
+            assert "the stored keys differ from their checksum" in start_refused(member)
+            assert read_reason(member) == "damaged"
+        Writer("salvage", store_of(member), tmp_path / "saved.db").run()
+        assert b"poisoned-value" in (tmp_path / "saved.db").read_bytes()
+        overwrite(data, b"poisoned-value", VALUE)
+        cluster.start_members()
+        assert read_reason(member) is None
+        with cluster.client() as client:
+            assert client.get(b"state") == VALUE
+
+
+def first_segment(member):
+    return min((store_of(member).parent / "wal").glob("*.wal"))
+
+
+def break_page(member):
+    """Give the row of the value a size that reaches far beyond the file."""
+    path = store_of(member) / "data.mdb"
+    with reading(path.parent) as view:
+        key, row = next(one for one in list(view.scan(Table.ROWS)) if VALUE in one[1])
+    tail = b"\0\0\x08\0" + key
+    overwrite(path, len(row).to_bytes(4, "little") + tail, (1 << 28).to_bytes(4, "little") + tail)
+
+
+DAMAGE = {
+    "flipped log": lambda member: overwrite(first_segment(member)),
+    "log without its head": lambda member: os.truncate(first_segment(member), 10),
+    "deleted log": lambda member: first_segment(member).unlink(),
+    "truncated store": lambda member: os.truncate(store_of(member) / "data.mdb", 12288),
+    "store of one page": lambda member: os.truncate(store_of(member) / "data.mdb", 4096),
+    "store of no bytes": lambda member: os.truncate(store_of(member) / "data.mdb", 0),
+    "deleted store": lambda member: shutil.rmtree(store_of(member)),
+    "renamed table": lambda member: overwrite(store_of(member) / "data.mdb", b"rows", b"rowz"),
+}
+
+
+def test_unreadable_files_are_called_damaged(tmp_path):
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        fill(cluster)
+        member.stop()
+        (tmp_path / "m0").rename(tmp_path / "good")
+        for name, damage in DAMAGE.items():
+            shutil.copytree(tmp_path / "good", tmp_path / "m0")
+            damage(member)
+            assert "Traceback" not in start_refused(member), name
+            assert read_reason(member) == "damaged", name
+            shutil.rmtree(tmp_path / "m0")
+
+
+@pytest.mark.long
+def test_damage_that_kills_the_reader_is_named_by_the_second_start(tmp_path):
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        fill(cluster)
+        member.stop()
+        break_page(member)
+        member.start()
+        assert member.process.wait(30) != 0
+        assert "is damaged" in start_refused(member)
+        assert read_reason(member) == "damaged"
+
+
+@pytest.mark.long
+def test_a_log_that_lost_acknowledged_entries_is_outdated(tmp_path):
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        leader, member, _ = cluster.members
+        member.stop()
+        shutil.copytree(store_of(member), tmp_path / "store")
+        cluster.lead(leader)
+        member.start()
+        fill(cluster)
+        with cluster.client([member.client_url]) as client:
+            client.get(b"state")
+        member.kill()
+        shutil.copy(tmp_path / "store" / "data.mdb", store_of(member))  # as if it was not flushed
+        segment = first_segment(member)
+        os.truncate(segment, segment.read_bytes().index(VALUE))
+        start_refused(member)
+        assert read_reason(member) == "outdated"
+
+
+@pytest.mark.long
+def test_what_a_rejoin_would_not_cure_leaves_no_reason(tmp_path):
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        assert "another process uses this log" in start_refused(member)
+        member.stop()
+        member.arguments.append(f"--wal-dir={tmp_path / 'elsewhere'}")
+        assert "its log is not in" in start_refused(member)
+        assert read_reason(member) is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("finder", ["snapshot", "scrub"])
+def test_damage_under_a_running_member_stops_it(tmp_path, finder):
+    flags = ["--experimental-corrupt-check-time=1s"] if finder == "scrub" else []
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster:
+        (member,) = cluster.members
+        fill(cluster)
+        wait_for(lambda: is_stored(store_of(member), VALUE), 15, "the value is in the store")
+        overwrite(store_of(member) / "data.mdb")
+        if finder == "snapshot":
+            with cluster.client() as client, pytest.raises(Unavailable):
+                client.snapshot(lambda _: None)
+        wait_stopped_as_damaged(member)
+
+
+@pytest.mark.long
+def test_a_large_store_is_checked_in_the_background_and_then_at_every_start(tmp_path, monkeypatch):
+    monkeypatch.setenv("ROWS_IN_MEMORY", "20")
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        fill(cluster)
+        member.stop()
+        overwrite(store_of(member) / "data.mdb")
+        for _ in range(3):
+            member.start()
+            wait_stopped_as_damaged(member)
+        assert member.log.read_text().count("starting member") == 2
+
+
+@pytest.mark.long
+def test_defragmentation_hides_no_damage(tmp_path):
+    with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
+        (member,) = cluster.members
+        fill(cluster)
+        wait_for(lambda: is_stored(store_of(member), VALUE), 15, "the value is in the store")
+        overwrite(store_of(member) / "data.mdb")
+        client.defragment()
+        member.stop()
+        assert "differ from their checksum" in start_refused(member)
+
+
+def write_everything(cluster, turn):
+    with cluster.client() as client:
+        for number in range(30):
+            revision = client.put(
+                b"k%d" % number, b"%d" % turn, lease=client.lease_grant(600).lease_id
+            )
+        client.delete(b"k0")
+        client.role_add(f"role{turn}")
+        client.compact(revision, physical=True)
+    url = f"{cluster.endpoints[0]}/v2/keys/turn"
+    urllib.request.urlopen(urllib.request.Request(url, b"value=%d" % turn, method="PUT")).close()
+
+
+@pytest.mark.parametrize("rows_in_memory", [None, pytest.param("20", marks=pytest.mark.long)])
+def test_a_rollback_and_the_next_upgrade_raise_no_alarm(tmp_path, monkeypatch, rows_in_memory):
+    if rows_in_memory:
+        monkeypatch.setenv("ROWS_IN_MEMORY", rows_in_memory)
+    release = use_release(tmp_path)
+    with Cluster("raftkv", tmp_path, sources=release) as cluster:
+        (member,) = cluster.members
+        for turn, sources in enumerate([SOURCES, release, SOURCES]):
+            write_everything(cluster, turn)
+            with cluster.client() as client:
+                before = client.hash_kv(0).hash
+            assert member.stop() == 0
+            member.sources = sources
+            member.log.write_text("")
+            cluster.start_members()
+            with cluster.client() as client:
+                assert client.hash_kv(0).hash == before
+        fill(cluster)
+        if rows_in_memory:
+            wait_logged(member, "rebuilt the store's checksums")
+        member.stop()
+        assert Writer("check", store_of(member)).run() == b"{}\n"
+        overwrite(store_of(member) / "data.mdb")
+        member.start()
+        wait_stopped_as_damaged(member)
+
+
+@pytest.mark.long
+def test_a_rollback_without_any_entry_raises_no_alarm(tmp_path):
+    release = use_release(tmp_path)
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        leader, member, _ = cluster.members
+        cluster.lead(leader)
+        write_everything(cluster, 0)
+        for sources in (SOURCES, release, SOURCES):
+            assert member.stop() == 0
+            member.sources = sources
+            member.start()
+            cluster.wait_healthy()
+
+
+@pytest.mark.long
+def test_restarts_do_not_postpone_the_scrub(tmp_path):
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        with cluster.client() as client:
+            client.compact(client.put(b"state", VALUE))
+        member.stop()
+        note = store_of(member).parent / "scrubbed"
+        two_hours_ago = note.stat().st_mtime - 7200
+        os.utime(note, (two_hours_ago, two_hours_ago))
+        member.start()
+        wait_logged(member, "scrubbed the rows of revision 2")
+        wait_for(lambda: note.stat().st_mtime > two_hours_ago + 3600, 10, "the scrub is noted")
+
+
+@pytest.mark.long
+def test_compactions_do_not_postpone_the_scrub(tmp_path):
+    flags = ["--experimental-corrupt-check-time=2s"]
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
+        (member,) = cluster.members
+        for number in range(15):  # one slice each
+            client.put(b"k%d" % number, bytes(1 << 20))
+        member.log.write_text("")
+
+        def is_scrubbed():
+            client.compact(client.put(b"busy", b""))
+            return member.log.read_text().count("scrubbed the rows") >= 2
+
+        wait_for(is_scrubbed, 60, "scrubs end among compactions")

@@ -1,0 +1,108 @@
+"""How much history there is, and how much of it goes early."""
+
+import random
+
+import pytest
+
+from raftkv.store.interfaces import NoRows
+from raftkv.store.mvcc import KeyValueStore
+from raftkv.store.upkeep.auto_compaction import Mode
+from raftkv.store.upkeep.early_compaction import Retention, choose_revision
+from raftkv.store.upkeep.history_size import HistorySize, count_stored_bytes
+from raftkv.watch.change_readers import ChangeReaders
+
+PAGE = 4096
+
+
+def put(store, key, size=3000):
+    store.begin()
+    store.put(key, bytes(size), 0)
+    store.commit()
+
+
+def measure(history, store):
+    while not history.measure(store.revision):
+        pass
+    return history
+
+
+def make_history(pages):
+    """Revision n + 2 makes the nth page of history."""
+    store = KeyValueStore(NoRows())
+    for _ in range(pages + 1):
+        put(store, b"k")
+    return measure(HistorySize(store), store)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_size_is_what_a_compaction_frees(seed):
+    chance, store = random.Random(seed), KeyValueStore(NoRows())
+    history = HistorySize(store)
+    for _ in range(1500):
+        key = b"%d" % chance.randrange(30)
+        if chance.random() < 0.1:
+            store.begin()
+            store.delete_range(key, key + b"9")
+            store.commit()
+        else:
+            put(store, key, chance.choice([0, 100, 3000, 20_000]))
+        if chance.random() < 0.05:
+            history.measure(store.revision)
+    put(store, b"last")
+    size = measure(history, store).size_bytes
+
+    def compact(revision):
+        store.compact(revision)
+        return sum(count_stored_bytes(len(store.row(one))) for one in store.forget_slice(10**6))
+
+    freed = compact(history.find_revision(size // 2))
+    assert freed == pytest.approx(size / 2, rel=0.03)
+    assert measure(history, store).size_bytes == pytest.approx(size - freed, rel=0.001)
+    assert freed + compact(store.revision) == size
+    assert measure(history, store).size_bytes == 0
+
+
+def test_what_is_not_measured_yet_is_taken_to_resemble_the_rest():
+    store = KeyValueStore(NoRows())
+    for _ in range(1000):
+        put(store, b"k")
+    history = HistorySize(store)
+    assert not history.measure(store.revision)
+    assert history.estimate_bytes(store.revision) == pytest.approx(1000 * PAGE, rel=0.1)
+
+
+@pytest.mark.parametrize(
+    ("live", "history", "needed", "kept"),
+    [
+        (10, 74, 0, 74),
+        (10, 75, 0, 50),
+        (10, 90, 13, 80),
+        (10, 90, 1, 90),
+        (10, 95, 1, 80),
+        (10, 200, 0, 50),
+        (100, 8, 0, 5),
+        (110, 50, 0, 50),
+    ],
+)
+def test_the_oldest_history_goes_as_far_as_that_relieves_a_quota_of_110(
+    live, history, needed, kept
+):
+    revision = choose_revision(make_history(history), (live + history) * PAGE, 110 * PAGE, needed)
+    assert history - max(revision - 2, 0) == kept
+
+
+def test_a_retention_lets_revisions_go_by_age_or_by_number():
+    by_age, by_number = Retention(Mode.PERIODIC, 1000), Retention(Mode.REVISION, 10)
+    for now_ms in range(0, 1501, 50):
+        assert now_ms > 1000 or not by_age.expired
+        by_age.follow(now_ms, now_ms + 1)
+        by_number.follow(now_ms, now_ms + 1)
+    assert (by_age.expired, by_number.expired) == (501, 1491)
+
+
+def test_a_reader_that_stalls_keeps_its_position_beside_one_that_goes_on():
+    readers = ChangeReaders()
+    for revision in (100, 10, 110, 120, 120):
+        readers.note(revision)
+    assert readers.list_needed(10) == [10, 120]
+    assert readers.list_needed(11) == [120]
