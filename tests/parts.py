@@ -42,7 +42,9 @@ PARTS = {
     "standbys": _daemon("*standby* *promotion* former_primary *_etcd held_commands"),
     "backups": _daemon("*archive* backups* restore *snapshot* lagging_member withheld* undo"),
     "disks": _daemon("*disk* power_cut* failed_syncs file_systems *space large_stores"),
-    "faults": _daemon("faults histories partitions *voter* transfers clocks diagnose *leases"),
+    "faults": _daemon(
+        "failover faults histories partitions *voter* transfers clocks diagnose *leases"
+    ),
     "engine": ("integration/daemon/*",),
     "clients": ("integration/*", "conformance/*", "differential/*"),
     "kubernetes": ("kubernetes/*",),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import zlib
 from collections.abc import Iterator
+from typing import TypeGuard
 
 from raftkv.raft.log_view import LogView
 from raftkv.raft.quorum import has_quorum
@@ -30,14 +31,16 @@ _NOT_LEADING: Refusal = (Rejection.NO_LEADER, "")
 _OVERLOADED: Refusal = (Rejection.OVERLOADED, "")
 
 
+def takes_batches(role: object) -> TypeGuard[Leader]:
+    """While leadership is being handed over nothing is appended: the new leader must catch up."""
+    return type(role) is Leader and role.transferee == NO_MEMBER
+
+
 def append_batch(
     role: object, membership: MembershipTable, kind: EntryKind, data: bytes, settings: RaftSettings
 ) -> Refusal | None:
-    """Append entry data as leader; return the reason when it is refused.
-
-    While leadership is being handed over nothing is appended: the new leader must catch up.
-    """
-    if type(role) is not Leader or role.transferee != NO_MEMBER:
+    """Append entry data as leader; return the reason when it is refused."""
+    if not takes_batches(role):
         return _NOT_LEADING
     if not role.may_append:
         return _OVERLOADED

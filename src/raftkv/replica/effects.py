@@ -21,7 +21,7 @@ class Rejection(enum.Enum):
     """Why a proposal or read got no result."""
 
     NO_LEADER = "no leader"
-    """Certainly not applied: nothing left this member."""
+    """Certainly not applied: no leader has got it."""
     LEADER_CHANGED = "leader changed"
     """Unknown: it may still be applied, or never."""
     OVERLOADED = "too many requests"

@@ -127,13 +127,13 @@ class Leases:
     """The clock while this member leads, and questions on their way to another leader."""
 
     __slots__ = (
-        "_asked",
         "_clock",
         "_extra_ms",
         "_lessor",
         "_sequence",
         "_term",
         "_undoing",
+        "asked",
         "decided",
         "rounds_count",
     )
@@ -144,7 +144,8 @@ class Leases:
         self._extra_ms = election_ms
         self._term = 0
         """The term that this member leads in, as the clock knows it; 0 when it does not lead."""
-        self._asked: dict[int, tuple[int, Sequence[object]]] = {}
+        self.asked: dict[int, tuple[int, Rows, Sequence[object]]] = {}
+        """Questions without an answer, by number: their tick, rows and waiters. Each new leader is asked."""
         self._sequence = (incarnation & 0xFFFFFFFF) << 32
         """Numbers of an earlier life are not used again: its answers may still be under way."""
         self._undoing: dict[int, int] = {}
@@ -277,29 +278,19 @@ class Leases:
 
     # --- asking another leader --------------------------------------------------------------
 
-    def remember(self, tick: int, waiters: Sequence[object]) -> int:
-        """Questions leave for the leader; the number that their answer will carry."""
+    def remember(self, tick: int, rows: Rows, waiters: Sequence[object]) -> int:
+        """Keep questions until they are answered; return the number that their answer will carry."""
         self._sequence += 1
-        self._asked[self._sequence] = (tick, waiters)
+        self.asked[self._sequence] = tick, rows, waiters
         return self._sequence
 
-    def take(self, sequence: int) -> Sequence[object]:
-        """An answer came: who waits for it."""
-        found = self._asked.pop(sequence, None)
-        return found[1] if found is not None else ()
-
     def expire(self, oldest_tick: int) -> list[object]:
-        """Tokens of questions that left before this tick."""
-        waiters: list[object] = []
-        while self._asked:
-            first = next(iter(self._asked))
-            if self._asked[first][0] >= oldest_tick:
-                break
-            waiters.extend(self._asked.pop(first)[1])
-        return waiters
+        """Return and forget who has asked before this tick."""
+        late = [sequence for sequence, (tick, _, _) in self.asked.items() if tick < oldest_tick]
+        return [waiter for sequence in late for waiter in self.asked.pop(sequence)[2]]
 
     def drain(self) -> list[object]:
         """Return and forget all that wait for another member."""
-        waiters = [waiter for _, waiting in self._asked.values() for waiter in waiting]
-        self._asked.clear()
+        waiters = [waiter for _, _, waiting in self.asked.values() for waiter in waiting]
+        self.asked.clear()
         return waiters

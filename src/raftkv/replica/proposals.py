@@ -6,41 +6,49 @@ what this member sees                       outcome              why
 its batch applied                           the results          -
 a later batch of its own applied            LEADER_CHANGED       overtaken: the session table
                                                                  will skip it if it comes
-an entry of a later term applied            LEADER_CHANGED       it was not in the log before
-                                                                 that; it may still come late
-the leader refused it                       the leader's reason  -
+an entry of a later term applied, and the   LEADER_CHANGED       it was not in the log before
+batch is not sent again (``forwarding``)                         that; it may still come late
+the leader refused its only copy            the leader's reason  -
+the leader refused a further copy           LEADER_CHANGED       the first may still be applied
 nothing for ``proposal_ticks``              LEADER_CHANGED       lost on the way, or no leader
 another batch with its number applied       LEADER_CHANGED       this machine was set back, and
                                                                  has used the number before
-a snapshot was installed                    LEADER_CHANGED       its results are not in there
+an installed snapshot covers it             LEADER_CHANGED       its results are not in there
 =========================================== ==================== ==========================
 
-Only LEADER_CHANGED is ambiguous: the batch may have been applied, or may yet be.
+Only LEADER_CHANGED is ambiguous: the batch may have been applied, or may yet be. A batch that is lost
+before it was ever sent gets NO_LEADER instead.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from raftkv.values import EntryKind
+
 
 class PendingBatch:
-    """One batch: who waits for it, since when, and in which term it left."""
+    """One batch: who waits for it, since when, and in which term it was made."""
 
-    __slots__ = ("commands", "data", "term", "tick", "waiters")
+    __slots__ = ("commands", "copies_count", "data", "kind", "term", "tick", "waiters")
 
     def __init__(
         self,
+        kind: EntryKind,
         commands: Sequence[bytes],
         data: bytes,
         waiters: Sequence[object],
         term: int,
         tick: int,
     ) -> None:
+        self.kind = kind
         self.commands = commands
         self.data = data
         self.waiters = waiters
         self.term = term
         self.tick = tick
+        self.copies_count = 0
+        """How often it was sent or appended."""
 
 
 class Proposals:
@@ -48,9 +56,12 @@ class Proposals:
     is always first.
     """
 
-    __slots__ = ("_on_lost", "_pending", "sequence")
+    __slots__ = ("_may_repeat", "_on_lost", "_pending", "sequence")
 
-    def __init__(self, on_lost: Callable[[Sequence[object]], None]) -> None:
+    def __init__(
+        self, on_lost: Callable[[PendingBatch], None], may_repeat: Callable[[PendingBatch], bool]
+    ) -> None:
+        self._may_repeat = may_repeat
         self._pending: dict[int, PendingBatch] = {}
         self._on_lost = on_lost
         self.sequence = 0
@@ -79,13 +90,23 @@ class Proposals:
             self._lose_while(lambda first, _: first < sequence)
         return batch
 
-    def remove(self, sequence: int) -> PendingBatch | None:
+    def find(self, sequence: int) -> PendingBatch | None:
+        """Return the batch that is pending under this number."""
+        return self._pending.get(sequence)
+
+    def list_from(self, first: int) -> list[tuple[int, PendingBatch]]:
+        """Return the pending batches from a number on, in order."""
+        return [one for one in self._pending.items() if one[0] >= first]
+
+    def remove(self, sequence: int) -> None:
         """The batch was refused: forget it alone."""
-        return self._pending.pop(sequence, None)
+        del self._pending[sequence]
 
     def settle_term(self, term: int) -> None:
-        """An entry of this term was applied: what left in older terms is lost."""
-        self._lose_while(lambda _, batch: batch.term < term)
+        """An entry of this term was applied: what left in older terms is lost, unless it is repeated."""
+        for sequence, batch in self.list_from(1):
+            if batch.term < term and not self._may_repeat(batch):
+                self._on_lost(self._pending.pop(sequence))
 
     def settle_through(self, sequence: int) -> None:
         """Numbers up to here are used up; what waits under them gets no result."""
@@ -111,4 +132,4 @@ class Proposals:
             if not is_lost(first, batch):
                 return
             del pending[first]
-            self._on_lost(batch.waiters)
+            self._on_lost(batch)

@@ -30,10 +30,10 @@ from raftkv.raft.random_numbers import RandomNumbers
 from raftkv.raft.roles.leader import Leader
 from raftkv.raft.roles.read_index import ReadRequest
 from raftkv.raft.settings import RaftSettings
-from raftkv.replica.appending import Refusal, append_batch, read_unapplied
+from raftkv.replica.appending import read_unapplied
 from raftkv.replica.applying import Applier
 from raftkv.replica.booting import boot_core
-from raftkv.replica.codecs.batch import ENTRY_BYTES_MAX, cut_batches, decode_header, encode_batch
+from raftkv.replica.codecs.batch import cut_batches
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm
 from raftkv.replica.effects import (
     Effects,
@@ -43,6 +43,7 @@ from raftkv.replica.effects import (
     Rejection,
     SendSnapshot,
 )
+from raftkv.replica.forwarding import Forwarding, may_repeat
 from raftkv.replica.inputs import (
     AskLeases,
     Boot,
@@ -64,7 +65,7 @@ from raftkv.replica.inputs import (
     TransferLeadership,
     Unreachable,
 )
-from raftkv.replica.leases import LeaseAnswer, LeaseRound, Leases, Rows
+from raftkv.replica.leases import LeaseAnswer, LeaseRound, Leases
 from raftkv.replica.members.levels import LEVEL, USUAL_LEVEL, find_level
 from raftkv.replica.members.membership import ChangeRefusal, encode_change
 from raftkv.replica.members.newcomers import Newcomers
@@ -95,6 +96,7 @@ class Replica(ReplicaViews):
     __slots__ = (
         "_ask_level_at",
         "_effects",
+        "_forwarding",
         "_handlers",
         "_is_tick",
         "_leadership",
@@ -127,7 +129,7 @@ class Replica(ReplicaViews):
         self.member_id = boot.member_id
         self._settings = settings
         self._effects = Effects()
-        self._proposals = Proposals(self._lose)
+        self._proposals = Proposals(self._lose, may_repeat)
         self._reads = Reads(boot.incarnation)
         self._leases = Leases(lambda: machine.lessor, lease_extra_ms, boot.incarnation)
         self._transfers = Transfers(2 * settings.election_ticks)
@@ -168,6 +170,9 @@ class Replica(ReplicaViews):
         self._applier = Applier(
             self._core, machine, self._proposals, boot.incarnation, boot.applied_term, level
         )
+        self._forwarding = Forwarding(
+            self._core, self._applier, self._proposals, settings, self._reject
+        )
         self._applier.load_state(boot.state, self._effects)
         # A member must not campaign before it has applied what it knows to be committed:
         # the configuration of an election is the applied one.
@@ -202,6 +207,7 @@ class Replica(ReplicaViews):
         self.has_deferred = defers and log.applied < log.commit
         if log.applied < log.commit and not defers:
             self._applier.apply_committed(self._effects)
+        self._forwarding.follow_leader()
         has_reads = not self._reads.is_idle
         if has_reads:
             self._confirm_reads()
@@ -269,6 +275,10 @@ class Replica(ReplicaViews):
         self._newcomers.forget()
         self._effects.leadership_changed = True
         self._effects.membership_done.extend(self._transfers.take_reached(state.leader_id))
+        for sequence in list(self._leases.asked):
+            self._ask_leader(sequence)
+        self._effects.send += state.outputs.messages
+        state.outputs.messages = []
 
     # ---- inputs ----------------------------------------------------------------------
 
@@ -277,6 +287,7 @@ class Replica(ReplicaViews):
         self._tick += 1
         self._core.tick()
         self._proposals.expire(self._tick - self._settings.proposal_ticks)
+        self._forwarding.tick()
         oldest_tick = self._tick - 2 * self._settings.election_ticks
         expired = self._reads.expire(oldest_tick)
         if self._leases.rounds_count:
@@ -302,13 +313,13 @@ class Replica(ReplicaViews):
                 self._effects.diverged_at = self._core.state.outputs.forgotten_at
                 self._effects.is_outdated = True
         elif isinstance(message, Forward):
-            self._receive_forward(received.sender, message)
+            self._forwarding.receive_forward(received.sender, message)
         elif isinstance(message, ReadIndex):
             self._core.receive(received.sender, message)
         elif isinstance(message, ReadIndexReply):
             self._reads.confirm(message.context, message.index)
         elif isinstance(message, ForwardRefused):
-            self._receive_refusal(message)
+            self._forwarding.receive_refusal(received.sender, message)
         elif isinstance(message, TransferRequest):
             self._start_transfer(message.target)
         elif isinstance(message, LeaseAsk):
@@ -337,6 +348,7 @@ class Replica(ReplicaViews):
 
     def _take_peer_level(self, report: PeerLevel) -> None:
         self._levels[report.member_id] = report.level
+        self._forwarding.note_connection(report.member_id)
 
     def _take_peer_distance(self, measured: PeerDistance) -> None:
         far = self._core.state.far
@@ -384,54 +396,14 @@ class Replica(ReplicaViews):
     def _propose(
         self, kind: EntryKind, commands: Sequence[bytes], waiters: Sequence[object]
     ) -> None:
-        state = self._core.state
         if self._applier.is_removed:
             self._reject(waiters, Rejection.REMOVED)
-            return
-        if state.leader_id == NO_MEMBER:
-            self._reject(waiters, Rejection.NO_LEADER)
-            return
-        if len(self._proposals) >= self._settings.max_pending_batches:
-            self._reject(waiters, Rejection.OVERLOADED)
-            return
-        sequence = self._proposals.begin()
-        data = encode_batch(self.member_id, self._applier.incarnation, sequence, commands)
-        if len(data) > ENTRY_BYTES_MAX:
-            self._reject(waiters, Rejection.TOO_LARGE)
-            return
-        if state.leader_id == self.member_id:
-            refusal = self._append(kind, data)
-            if refusal is not None:
-                self._reject(waiters, *refusal)
-                return
         else:
-            state.outputs.send(state.leader_id, Forward(kind, data))
-        batch = PendingBatch(commands, data, waiters, state.term, self._tick)
-        self._proposals.add(sequence, batch)
+            self._forwarding.propose(kind, commands, waiters, self._tick)
 
-    def _append(self, kind: EntryKind, data: bytes) -> Refusal | None:
-        return append_batch(self._core.role, self._applier.membership, kind, data, self._settings)
-
-    def _receive_forward(self, sender: MemberId, message: Forward) -> None:
-        refusal = self._append(message.kind, message.data)
-        if refusal is not None:
-            _, incarnation, sequence, _ = decode_header(message.data)
-            reason, detail = refusal
-            answer = ForwardRefused(incarnation, sequence, reason.name, detail)
-            self._core.state.outputs.send(sender, answer)
-
-    def _receive_refusal(self, message: ForwardRefused) -> None:
-        if message.incarnation != self._applier.incarnation:
-            return
-        batch = self._proposals.remove(message.sequence)
-        if batch is not None:
-            reason = Rejection[message.reason]
-            if reason is Rejection.NO_LEADER:
-                reason = Rejection.LEADER_CHANGED
-            self._reject(batch.waiters, reason, message.detail)
-
-    def _lose(self, waiters: Sequence[object]) -> None:
-        self._reject(waiters, Rejection.LEADER_CHANGED)
+    def _lose(self, batch: PendingBatch) -> None:
+        has_left = batch.copies_count > 0
+        self._reject(batch.waiters, Rejection.LEADER_CHANGED if has_left else Rejection.NO_LEADER)
 
     def _reject(self, waiters: Sequence[object], reason: Rejection, detail: str = "") -> None:
         if waiters:  # no client waits for this member's own changes
@@ -456,36 +428,37 @@ class Replica(ReplicaViews):
         questions = asked.questions
         waiters = [question.waiter for question in questions]
         rows = tuple((int(question.kind), question.lease_id) for question in questions)
-        state = self._core.state
         if self._applier.is_removed:
             self._turn_away(waiters, Rejection.REMOVED)
-        elif state.leader_id == NO_MEMBER:
-            self._turn_away(waiters, Rejection.NO_LEADER)
-        elif state.leader_id == self.member_id:
-            self._gather_round(NO_MEMBER, 0, rows, waiters)
         else:
-            sequence = self._leases.remember(self._tick, waiters)
+            self._ask_leader(self._leases.remember(self._tick, rows, waiters))
+
+    def _ask_leader(self, sequence: int) -> None:
+        """Pass questions about leases to the leader; without one they wait for the next."""
+        state = self._core.state
+        tick, rows, waiters = self._leases.asked[sequence]
+        if state.leader_id == self.member_id:
+            del self._leases.asked[sequence]
+            self._gather_round(LeaseRound(NO_MEMBER, 0, state.term, tick, rows, waiters))
+        elif state.leader_id != NO_MEMBER:
             state.outputs.send(state.leader_id, LeaseAsk(sequence, rows))
 
-    def _gather_round(
-        self, origin: MemberId, sequence: int, rows: Rows, waiters: Sequence[object]
-    ) -> None:
+    def _gather_round(self, wanted: LeaseRound) -> None:
         self._leases.rounds_count += 1
-        term = self._core.state.term
-        wanted = LeaseRound(origin, sequence, term, self._tick, rows, waiters)
-        self._reads.gather([(self._tick, wanted)])
+        self._reads.gather([(wanted.tick, wanted)])
 
     def _receive_lease_ask(self, sender: MemberId, message: LeaseAsk) -> None:
         if isinstance(self._core.role, Leader):
-            self._gather_round(sender, message.sequence, message.rows, ())
+            self._gather_round(
+                LeaseRound(sender, message.sequence, self.term, self._tick, message.rows, ())
+            )
         else:
             self._core.state.outputs.send(sender, LeaseReply(message.sequence, ()))
 
     def _receive_lease_reply(self, message: LeaseReply) -> None:
-        waiters = self._leases.take(message.sequence)
-        if len(message.rows) != len(waiters):
-            self._turn_away(waiters, Rejection.LEADER_CHANGED)  # it does not lead any more
-            return
+        if not message.rows or message.sequence not in self._leases.asked:
+            return  # without rows its sender does not lead any more: the next leader is asked
+        _, _, waiters = self._leases.asked.pop(message.sequence)
         answers = [LeaseAnswer(*row) for row in message.rows]
         self._effects.lease_answers.extend(zip(waiters, answers, strict=True))
 
@@ -511,7 +484,7 @@ class Replica(ReplicaViews):
             if leads and waiter.term == self._core.state.term:
                 self._answer_round(waiter)
             elif waiter.origin == NO_MEMBER:
-                self._turn_away(waiter.waiters, Rejection.LEADER_CHANGED)
+                self._ask_leader(self._leases.remember(waiter.tick, waiter.rows, waiter.waiters))
             else:
                 origin = MemberId(waiter.origin)
                 self._core.state.outputs.send(origin, LeaseReply(waiter.sequence, ()))
@@ -521,8 +494,7 @@ class Replica(ReplicaViews):
         answers, commands = self._leases.answer(asked.rows, read_unapplied(self._core.state.log))
         self._effects.propose += commands
         if answers is None:
-            self._leases.rounds_count += 1
-            self._reads.gather([(asked.tick, asked)])
+            self._gather_round(asked)
             return
         if asked.origin == NO_MEMBER:
             self._effects.lease_answers.extend(zip(asked.waiters, answers, strict=True))

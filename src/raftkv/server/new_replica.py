@@ -17,6 +17,7 @@ def make_replica(config: Config, opened: Opened) -> Replica:
     """A replica that goes on from what the disk has."""
     settings = RaftSettings(
         election_ticks=config.election_ticks,
+        proposal_ticks=max(RaftSettings().proposal_ticks, 3 * config.election_ticks),
         retain_entries=min(config.snapshot_count, 5000),
         newcomer_ticks=config.newcomer_timeout_s * 1000 // config.heartbeat_ms,
         guards_quorum=config.strict_reconfig,

@@ -7,7 +7,7 @@ import pytest
 from raftkv.log.record import PREFIX_BYTES, RECORD_BYTES_MAX
 from raftkv.raft.errors import InvariantViolated
 from raftkv.raft.messages import Append
-from raftkv.replica import step
+from raftkv.replica import forwarding
 from raftkv.replica.codecs.batch import (
     ENTRY_BYTES_MAX,
     HEADER_BYTES,
@@ -85,7 +85,7 @@ def test_what_could_not_be_read_again_is_refused(monkeypatch: pytest.MonkeyPatch
     cluster.run("cluster 1\ncampaign 1\nstabilize")
     replica = cluster.members[1].replica
     assert replica is not None
-    monkeypatch.setattr(step, "ENTRY_BYTES_MAX", HEADER_BYTES + 4 + 10)
+    monkeypatch.setattr(forwarding, "ENTRY_BYTES_MAX", HEADER_BYTES + 4 + 10)
     assert replica.step(Propose([bytes(10)], ["fits"])).rejected == []
     (refused,) = replica.step(Propose([bytes(11)], ["does not"])).rejected
     assert (refused.waiters, refused.reason) == (["does not"], Rejection.TOO_LARGE)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftkv.replica.proposals import PendingBatch, Proposals
 from raftkv.replica.reads import RETRY_TICKS, Reads
+from raftkv.values import EntryKind
 
 
 def test_reads_share_a_question() -> None:
@@ -72,10 +73,11 @@ def test_draining_returns_everything() -> None:
 
 def _proposals() -> tuple[Proposals, list[object]]:
     lost: list[object] = []
-    proposals = Proposals(lost.extend)
+    proposals = Proposals(lambda batch: lost.extend(batch.waiters), lambda batch: batch.tick == 0)
     for term, tick in ((1, 0), (1, 5), (2, 9)):
         sequence = proposals.begin()
-        proposals.add(sequence, PendingBatch([b""], b"", [f"t{sequence}"], term, tick))
+        batch = PendingBatch(EntryKind.COMMANDS, [b""], b"", [f"t{sequence}"], term, tick)
+        proposals.add(sequence, batch)
     return proposals, lost
 
 
@@ -87,10 +89,10 @@ def test_taking_a_batch_loses_those_it_overtook() -> None:
     assert len(proposals) == 1
 
 
-def test_a_new_term_settles_the_old_ones() -> None:
+def test_a_new_term_settles_old_batches_that_are_not_repeated() -> None:
     proposals, lost = _proposals()
     proposals.settle_term(2)
-    assert lost == ["t1", "t2"]
+    assert lost == ["t2"]
 
 
 def test_batches_expire() -> None:
