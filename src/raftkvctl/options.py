@@ -113,7 +113,7 @@ def add_global_flags(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--command-timeout", "--timeout", "--total-timeout",
-        default=none, metavar="5s", help="time limit of the command",
+        default=none, metavar="5s", help="timeout for the command",
     )  # fmt: skip
     add(
         "--write-out", "-w", "--output", "-o",
@@ -126,12 +126,12 @@ def add_global_flags(parser: argparse.ArgumentParser) -> None:
         "-u",
         default=none,
         metavar="NAME[:PASSWORD]",
-        help="prompts for a missing password",
+        help="user to log in as; prompts for the password if it is omitted",
     )
-    add("--password", default=none, help="--user is only the name then")
+    add("--password", default=none, help="password; --user then gives only the name")
     add(
         "--auth-jwt-token", default=none, metavar="TOKEN",
-        help="instead of --user; ETCDCTL_AUTH_JWT_TOKEN keeps it out of the process list",
+        help="log in with a token; ETCDCTL_AUTH_JWT_TOKEN keeps it out of the process list",
     )  # fmt: skip
     add("--hex", action="store_true", default=none, help="print keys, values and IDs in hex")
     add("--api", default=none, choices=("2", "3"), help="API mode; also ETCDCTL_API")

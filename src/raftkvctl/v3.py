@@ -96,8 +96,10 @@ def _add_own_commands(
     command.add_argument(
         "--physical", action="store_true", help="wait until the history is removed from the store"
     )
-    add("options", lambda _, __: _options(common), "list the flags of every command")
-    command = add("inspect", _inspect, "print what a stopped member's directory holds, as JSON")
+    add("options", lambda _, __: _options(common), "list the global flags")
+    command = add(
+        "inspect", _inspect, "print the state of a stopped member's data directory as JSON"
+    )
     command.add_argument("data_dir", type=Path)
     command.add_argument(
         "--wal-dir",

@@ -58,15 +58,21 @@ def add_commands(
     """Declare ``audit``."""
     command = commands.add_parser(
         "audit",
-        help="tell who changed or deleted a key, from the audit logs of all members",
+        help="search all members' audit logs for changes to a key",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
     add("key")
-    add("--prefix", action="store_true", help="all keys that begin with it")
+    add("--prefix", action="store_true", help="all keys with this prefix")
     add("--since", default="", metavar="TIME", help="how far to look back: 30m, 7d (default: all)")
-    add("--limit", type=int, default=LISTED, metavar="N", help="only the last N; 0 for all")
+    add(
+        "--limit",
+        type=int,
+        default=LISTED,
+        metavar="N",
+        help="show only the last N entries; 0 for all",
+    )
     command.set_defaults(run=_audit)
 
 

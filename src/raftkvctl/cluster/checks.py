@@ -74,12 +74,12 @@ def add_commands(
     check = commands.add_parser("check", help="measure a cluster under load")
     inner = check.add_subparsers(dest="check_command", metavar="COMMAND", required=True)
     for name, run, prefix, text in (
-        ("perf", _perf, "/etcdctl-check-perf/", "write at a given rate for a minute"),
+        ("perf", _perf, "/etcdctl-check-perf/", "measure write performance for a minute"),
         (
             "datascale",
             _datascale,
             "/etcdctl-check-datascale/",
-            "write many keys, and tell the memory that they take",
+            "measure the memory used by many keys",
         ),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)

@@ -64,7 +64,7 @@ def add_commands(
     """Declare ``diagnose``."""
     command = commands.add_parser(
         "diagnose",
-        help="tell what was slow or unavailable in the last day, why, and what to do",
+        help="explain recent slowness and outages, and suggest remedies",
         parents=[common],
         allow_abbrev=False,
     )

@@ -18,9 +18,9 @@ def add_commands(
     downgrade = commands.add_parser("downgrade", help="prepare a cluster for an older version")
     inner = downgrade.add_subparsers(dest="downgrade_command", metavar="COMMAND", required=True)
     for action, text in (
-        (m.DowngradeAction.VALIDATE, "whether the cluster can be downgraded to a version"),
-        (m.DowngradeAction.ENABLE, "begin a downgrade"),
-        (m.DowngradeAction.CANCEL, "cancel the downgrade that was begun"),
+        (m.DowngradeAction.VALIDATE, "check whether the cluster can be downgraded to a version"),
+        (m.DowngradeAction.ENABLE, "start a downgrade"),
+        (m.DowngradeAction.CANCEL, "cancel a downgrade"),
     ):
         name = action.name.lower()
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)

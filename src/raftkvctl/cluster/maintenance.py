@@ -52,12 +52,14 @@ def add_commands(
     endpoint = commands.add_parser("endpoint", help="health and status of endpoints")
     inner = endpoint.add_subparsers(dest="endpoint_command", metavar="COMMAND", required=True)
     for name, run, text in (
-        ("health", _health, "whether endpoints answer a read through a quorum"),
-        ("status", _status, "version, size, leader and indexes of endpoints"),
-        ("hashkv", _hashkv, "hash of the key history; equal on all members"),
+        ("health", _health, "check that each endpoint can serve a linearizable read"),
+        ("status", _status, "print each endpoint's version, database size and Raft status"),
+        ("hashkv", _hashkv, "print each endpoint's hash of the key history"),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
-        command.add_argument("--cluster", action="store_true", help="the endpoints of all members")
+        command.add_argument(
+            "--cluster", action="store_true", help="use the endpoints of all members"
+        )
         command.set_defaults(run=run)
     command.add_argument("--rev", type=int, default=0, help="default: the current revision")
 

@@ -25,7 +25,10 @@ def add_commands(
         "list", help="list the members", parents=[common], allow_abbrev=False
     )
     command.add_argument(
-        "--consistency", default="l", metavar="l|s", help="linearizable, or serializable: faster"
+        "--consistency",
+        default="l",
+        metavar="l|s",
+        help="l for linearizable; s for serializable, which is faster but may be stale",
     )
     command.set_defaults(run=_list)
     command = inner.add_parser(
@@ -38,7 +41,9 @@ def add_commands(
         metavar="URLS",
         help="the member's peer URLs, separated by commas",
     )
-    command.add_argument("--learner", action="store_true", help="add the member without a vote")
+    command.add_argument(
+        "--learner", action="store_true", help="add the member as a non-voting learner"
+    )
     command.set_defaults(run=_add)
     for name, run, text in (
         ("remove", _remove, "remove a member from the cluster"),

@@ -50,9 +50,9 @@ def add_commands(
     standby = commands.add_parser("standby", help="a cluster that follows another one")
     inner = standby.add_subparsers(dest="standby_command", metavar="COMMAND", required=True)
     for name, run, text in (
-        ("status", _status, "whether this cluster is a standby, and how far it is"),
-        ("promote", _promote, "take over from the primary, which stops taking writes first"),
-        ("retire", _retire, "take no more writes, so that this cluster can follow another one"),
+        ("status", _status, "print this cluster's role and replication lag"),
+        ("promote", _promote, "stop writes on the primary, then take over"),
+        ("retire", _retire, "stop accepting writes, so that this cluster can become a standby"),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
         command.set_defaults(run=run)
@@ -60,12 +60,12 @@ def add_commands(
             command.add_argument(
                 "--force",
                 action="store_true",
-                help="with what is here, without asking the primary",
+                help="take over without the primary; unreplicated writes are lost",
             )
             command.add_argument(
                 "--dry-run",
                 action="store_true",
-                help="only tell whether it would work, and how long nobody could write",
+                help="check whether it would work, and estimate the write downtime",
             )
 
 

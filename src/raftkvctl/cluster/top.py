@@ -65,9 +65,13 @@ def add_commands(
         allow_abbrev=False,
     )
     add = command.add_argument
-    add("--cluster", action="store_true", help="of all members, not of the endpoints alone")
-    add("--interval", type=float, default=2.0, metavar="S", help="seconds between two looks")
-    add("--once", action="store_true", help="one look; so do -w json and an output to a file")
+    add("--cluster", action="store_true", help="include all members, not only the endpoints")
+    add("--interval", type=float, default=2.0, metavar="S", help="seconds between updates")
+    add(
+        "--once",
+        action="store_true",
+        help="print once and exit; implied by -w json and by redirected output",
+    )
     command.set_defaults(run=_top)
 
 

@@ -25,7 +25,7 @@ def add_commands(
     """Declare ``usage``."""
     command = commands.add_parser(
         "usage",
-        help="show which keys fill the store, the largest groups first",
+        help="show space usage by key prefix, largest first",
         parents=[common],
         allow_abbrev=False,
     )
@@ -33,8 +33,8 @@ def add_commands(
     add("prefix", nargs="?", default="", help="only keys with this prefix")
     add(
         "--depth", type=int, default=0, metavar="N",
-        help="parts of the key (up to /) behind the prefix that make a group; "
-        "without it one, or Kubernetes' resource",
+        help="number of path segments after the prefix to group by; "
+        "default: one, or the Kubernetes resource",
     )  # fmt: skip
     add("--limit", type=int, default=LISTED, metavar="N", help="groups to list; 0 for all")
     command.set_defaults(run=_usage)

@@ -53,16 +53,16 @@ def _add_auth(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     add = _family(commands, common, "auth", "enable or disable authentication")
-    add("enable", _auth_enable, "require authentication for every request")
-    add("disable", _auth_disable, "let every client do everything")
-    add("status", _auth_status, "whether authentication is enabled")
+    add("enable", _auth_enable, "enable authentication")
+    add("disable", _auth_disable, "disable authentication")
+    add("status", _auth_status, "show whether authentication is enabled")
 
 
 def _add_user(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     add = _family(commands, common, "user", "users and their roles")
-    command = add("add", _user_add, "make a user")
+    command = add("add", _user_add, "create a user")
     command.add_argument("name", metavar="NAME[:PASSWORD]")
     command.add_argument("--new-user-password", default=None, help="password, instead of a prompt")
     command.add_argument(
@@ -70,28 +70,30 @@ def _add_user(
     )
     _add_interactive(command)
     add("delete", _user_delete, "delete a user", "name")
-    command = add("get", _user_get, "roles of a user", "name")
+    command = add("get", _user_get, "print a user's roles", "name")
     command.add_argument(
         "--detail", action="store_true", help="print the permissions of the roles"
     )
     add("list", _user_list, "list all users")
     _add_interactive(add("passwd", _user_passwd, "change a password", "name"))
-    add("grant-role", _user_grant_role, "give a user a role", "name", "role")
-    add("revoke-role", _user_revoke_role, "take a role from a user", "name", "role")
+    add("grant-role", _user_grant_role, "grant a role to a user", "name", "role")
+    add("revoke-role", _user_revoke_role, "revoke a role from a user", "name", "role")
 
 
 def _add_role(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     add = _family(commands, common, "role", "roles and their permissions")
-    add("add", _role_add, "make a role", "name")
+    add("add", _role_add, "create a role", "name")
     add("delete", _role_delete, "delete a role", "name")
-    add("get", _role_get, "permissions of a role", "name")
+    add("get", _role_get, "print a role's permissions", "name")
     add("list", _role_list, "list all roles")
     grant = add(
-        "grant-permission", _role_grant, "let a role read, write or both", "name", "kind", "key"
+        "grant-permission", _role_grant, "grant a permission to a role", "name", "kind", "key"
     )
-    revoke = add("revoke-permission", _role_revoke, "take a permission back", "name", "key")
+    revoke = add(
+        "revoke-permission", _role_revoke, "revoke a permission from a role", "name", "key"
+    )
     for command in (grant, revoke):
         command.add_argument("range_end", nargs="?", default="")
         command.add_argument("--prefix", action="store_true", help="all keys with this prefix")

@@ -38,7 +38,7 @@ def add_commands(
     command.add_argument("ttl", metavar="SECONDS")
     command.set_defaults(run=_grant)
     command = inner.add_parser(
-        "revoke", help="end a lease and delete its keys", parents=[common], allow_abbrev=False
+        "revoke", help="revoke a lease and delete its keys", parents=[common], allow_abbrev=False
     )
     command.add_argument("lease", metavar="ID")
     command.set_defaults(run=_revoke)

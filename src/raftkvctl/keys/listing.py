@@ -21,11 +21,11 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare ``ls``."""
-    text = "list one level of keys; a name that ends in the separator has keys below it"
+    text = "list the keys and folders directly under a prefix"
     command = commands.add_parser("ls", help=text, parents=[common], allow_abbrev=False)
     command.add_argument("prefix", nargs="?", default="", help="such as /registry/; default: all")
     command.add_argument(
-        "--separator", default="/", metavar="TEXT", help="what divides the levels"
+        "--separator", default="/", metavar="TEXT", help="separator between levels"
     )
     command.set_defaults(run=_run)
 

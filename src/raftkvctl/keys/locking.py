@@ -46,7 +46,9 @@ def add_commands(
     )
     command.add_argument("name")
     command.add_argument("proposal", nargs="?", default=None)
-    command.add_argument("--listen", "-l", action="store_true", help="only observe who leads")
+    command.add_argument(
+        "--listen", "-l", action="store_true", help="observe the election without campaigning"
+    )
     command.set_defaults(run=_elect)
 
 

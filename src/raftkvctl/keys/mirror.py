@@ -35,8 +35,8 @@ def add_commands(
     )  # fmt: skip
     add = command.add_argument
     add("destination", metavar="ENDPOINTS")
-    add("--prefix", default="", help="only keys below it")
-    add("--dest-prefix", default="", help="instead of --prefix, at the destination")
+    add("--prefix", default="", help="copy only keys with this prefix")
+    add("--dest-prefix", default="", help="replace --prefix with this at the destination")
     add(
         "--rev",
         type=int,
@@ -51,13 +51,13 @@ def add_commands(
     add("--no-dest-prefix", action="store_true", help="drop --prefix at the destination")
     add("--dest-cacert", default="", metavar="FILE", help="CA certificates of the destination")
     add("--dest-cert", default="", metavar="FILE", help="client certificate for the destination")
-    add("--dest-key", default="", metavar="FILE", help="private key of that certificate")
+    add("--dest-key", default="", metavar="FILE", help="private key for --dest-cert")
     add(
         "--dest-insecure-transport",
         nargs="?",
         default="true",
         const="true",
-        help="accepted, without effect",
+        help="ignored; accepted for compatibility",
     )
     add("--dest-user", default="", metavar="NAME[:PASSWORD]", help="user at the destination")
     add("--dest-password", default="", help="password of --dest-user")

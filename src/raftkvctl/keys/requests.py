@@ -33,7 +33,7 @@ def add_arguments(name: str, command: argparse.ArgumentParser) -> None:
     add("--from-key", action="store_true", help="this key and all that follow it")
     if name == "del":
         add("--prev-kv", action="store_true", help="print the deleted keys and values")
-        add("--range", action="store_true", help="accepted, without effect: there is no delay")
+        add("--range", action="store_true", help="ignored; accepted for compatibility")
         return
     add("--limit", type=int, default=0, metavar="N", help="maximum number of keys")
     add("--rev", type=int, default=0, metavar="N", help="read the state at this revision")
@@ -41,15 +41,24 @@ def add_arguments(name: str, command: argparse.ArgumentParser) -> None:
     add(
         "--sort-by", default="", metavar="CREATE|KEY|MODIFY|VALUE|VERSION", help="field to sort by"
     )
-    add("--consistency", default="l", metavar="l|s", help="linearizable, or serializable: faster")
+    add(
+        "--consistency",
+        default="l",
+        metavar="l|s",
+        help="l for linearizable; s for serializable, which is faster but may be stale",
+    )
     add("--keys-only", action="store_true", help="print keys without their values")
-    add("--count-only", action="store_true", help="with -w fields or json")
+    add(
+        "--count-only",
+        action="store_true",
+        help="print only the count; needs -w fields or -w json",
+    )
     add("--print-value-only", action="store_true", help="print values without their keys")
-    for what, text in (("create", "created"), ("mod", "written last")):
+    for what, text in (("create", "created"), ("mod", "last modified")):
         for bound, words in (("min", "or later"), ("max", "or earlier")):
             flag = f"--{bound}-{what}-rev"
             add(flag, type=int, default=0, metavar="N", help=f"keys {text} at revision N {words}")
-    add("--stream", action="store_true", help="get a large range piece by piece (RangeStream)")
+    add("--stream", action="store_true", help="stream a large range with RangeStream")
 
 
 def to_bytes(text: str) -> bytes:

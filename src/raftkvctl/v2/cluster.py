@@ -25,9 +25,12 @@ def add_commands(
 ) -> None:
     """Declare them."""
     command = commands.add_parser(
-        "cluster-health", help="health of all members", parents=[common], allow_abbrev=False
+        "cluster-health",
+        help="check the health of all members",
+        parents=[common],
+        allow_abbrev=False,
     )
-    command.add_argument("--forever", "-f", action="store_true", help="every ten seconds")
+    command.add_argument("--forever", "-f", action="store_true", help="repeat every ten seconds")
     command.set_defaults(run=_cluster_health)
     command = commands.add_parser(
         "backup", help="copy a member's directory", parents=[common], allow_abbrev=False
@@ -50,7 +53,9 @@ def add_commands(
         metavar="DIR",
         help="separate directory for the backup's log",
     )
-    command.add_argument("--with-v3", action="store_true", help="accepted: both always are")
+    command.add_argument(
+        "--with-v3", action="store_true", help="ignored; v3 data is always included"
+    )
     command.set_defaults(run=_backup)
     member = commands.add_parser("member", help="members of the cluster")
     inner = member.add_subparsers(dest="member_command", metavar="COMMAND", required=True)

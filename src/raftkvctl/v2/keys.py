@@ -34,7 +34,11 @@ def add_commands(parser: argparse.ArgumentParser, common: argparse.ArgumentParse
     for name, text in (("set", "write a key"), ("mk", "create a key"), ("update", "change a key")):
         flag = add(name, _set, text, "key", "value")
         flag("--ttl", type=int, default=0, metavar="SECONDS", help="seconds until the key expires")
-        flag("--in-order", action="store_true", help="below the directory, under the next number")
+        flag(
+            "--in-order",
+            action="store_true",
+            help="create a sequentially numbered key in the directory",
+        )
         flag("--swap-with-value", default=None, help="write only if the key has this value")
         flag("--swap-with-index", default=None, help="write only if the key has this index")
     flag = add("get", _get, "read a key", "key")
@@ -44,10 +48,10 @@ def add_commands(parser: argparse.ArgumentParser, common: argparse.ArgumentParse
     flag("--recursive", "-r", action="store_true", help="include everything below the key")
     flag("--sort", action="store_true", help="sort the result")
     flag("--quorum", "-q", action="store_true", help="read linearizably")
-    flag("-p", action="store_true", dest="slash", help="a slash behind directories")
+    flag("-p", action="store_true", dest="slash", help="append a slash to directories")
     for name, text in (
-        ("mkdir", "make a directory"),
-        ("setdir", "make a directory, or one of a key"),
+        ("mkdir", "create a directory"),
+        ("setdir", "create a directory, or replace a key with one"),
         ("updatedir", "change the time to live of a directory"),
     ):
         flag = add(name, _mkdir, text, "key")

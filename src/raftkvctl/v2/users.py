@@ -26,24 +26,24 @@ def add_commands(
         "user": (
             "users and their roles",
             {
-                "add": (_user_add, "make a user"),
-                "get": (_user_get, "roles of a user"),
+                "add": (_user_add, "create a user"),
+                "get": (_user_get, "print a user's roles"),
                 "list": (_user_list, "list all users"),
                 "remove": (_user_remove, "delete a user"),
-                "grant": (_user_grant, "give a user roles"),
-                "revoke": (_user_grant, "take roles from a user"),
+                "grant": (_user_grant, "grant roles to a user"),
+                "revoke": (_user_grant, "revoke roles from a user"),
                 "passwd": (_user_passwd, "change a password"),
             },
         ),
         "role": (
             "roles and their rights",
             {
-                "add": (_role_add, "make a role"),
-                "get": (_role_get, "rights of a role"),
+                "add": (_role_add, "create a role"),
+                "get": (_role_get, "print a role's permissions"),
                 "list": (_role_list, "list all roles"),
                 "remove": (_role_remove, "delete a role"),
-                "grant": (_role_grant, "let a role read or write a path"),
-                "revoke": (_role_grant, "take a right back"),
+                "grant": (_role_grant, "grant a role access to a path"),
+                "revoke": (_role_grant, "revoke a permission from a role"),
             },
         ),
         "auth": (
@@ -51,9 +51,9 @@ def add_commands(
             {
                 "enable": (
                     _enable,
-                    "require authentication; requests without a user are those of guests",
+                    "enable authentication; anonymous requests get the guest role",
                 ),
-                "disable": (_disable, "let every client do everything"),
+                "disable": (_disable, "disable authentication"),
             },
         ),
     }

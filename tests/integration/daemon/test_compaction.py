@@ -45,6 +45,6 @@ def test_a_compaction_delays_nobody(tmp_path: Path) -> None:
             f"during ({len(during)} puts); timers late by {lag_s * 1000:.0f} ms at most; grown by "
             f"{grown / MIB:.0f} MiB"
         )
-        assert p99_during <= 1.5 * p99_before, "up by half: limits-and-differences.md"
+        assert p99_during <= 1.5 * p99_before, "up by half: limits.md"
         assert lag_s <= 0.005 + 0.005, "steps of 5 ms, and a timer's own lateness"
         assert grown <= 64 * MIB

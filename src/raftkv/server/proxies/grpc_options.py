@@ -135,34 +135,60 @@ def _parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(dest="command", required=True)
     start = commands.add_parser("start", help="pass gRPC calls on to members", allow_abbrev=False)
     add = start.add_argument
-    add("--listen-addr", default="127.0.0.1:23790", help="where to listen")
-    add("--endpoints", default="127.0.0.1:2379", help="members, HOST:PORT or URLs, with commas")
-    add("--advertise-client-url", default="127.0.0.1:23790", help="what MemberList answers")
-    add("--namespace", default="", help="a prefix of all keys, which clients do not see")
-    add("--cacert", default="", help="who signs the members' certificates")
-    add("--cert", default="", help="the proxy's certificate, for the members")
-    add("--key", default="", help="its key")
-    _add_switch(add, "insecure-skip-tls-verify", "trust any member")
-    add("--cert-file", default="", help="the proxy's certificate, for clients")
-    add("--key-file", default="", help="its key")
-    add("--trusted-ca-file", default="", help="who signs the clients' certificates")
-    add("--client-crl-file", default="", help="revoked certificates of clients")
+    add("--listen-addr", default="127.0.0.1:23790", help="address to listen on")
+    add(
+        "--endpoints",
+        default="127.0.0.1:2379",
+        help="comma-separated members, as HOST:PORT or URLs",
+    )
+    add("--advertise-client-url", default="127.0.0.1:23790", help="URL to return from MemberList")
+    add("--namespace", default="", help="prefix to add to all keys, hidden from clients")
+    add("--cacert", default="", help="CA certificates to verify members")
+    add("--cert", default="", help="client certificate to present to members")
+    add("--key", default="", help="private key for that certificate")
+    _add_switch(add, "insecure-skip-tls-verify", "do not verify members' certificates")
+    add("--cert-file", default="", help="server certificate to present to clients")
+    add("--key-file", default="", help="private key for that certificate")
+    add("--trusted-ca-file", default="", help="CA certificates to verify clients")
+    add("--client-crl-file", default="", help="revocation list for client certificates")
     add("--listen-cipher-suites", default="", help="cipher suites of TLS 1.2, by Go's names")
-    add("--max-concurrent-streams", type=int, default=8192, help="calls under way of one client")
-    add("--metrics-addr", default="", help="a URL that serves health and metrics besides")
-    add("--endpoints-auto-sync-interval", default="0s", help="how often to ask for the members")
-    add("--tls-min-version", default="", choices=_VERSIONS, help="for clients")
-    add("--tls-max-version", default="", choices=_VERSIONS, help="for clients")
-    add("--grpc-keepalive-interval", default="2h", help="silence after which a client is pinged")
-    add("--grpc-keepalive-timeout", default="20s", help="silence after that ping that ends it")
-    add("--grpc-keepalive-min-time", help="accepted; clients may ping as often as they like")
-    _add_switch(add, "auto-tls", "make a certificate for clients")
-    add("--self-signed-cert-validity", type=int, default=1, help="years for which it is good")
-    add("--data-dir", default="default.proxy", help="where that is kept")
+    add(
+        "--max-concurrent-streams",
+        type=int,
+        default=8192,
+        help="maximum concurrent calls per client",
+    )
+    add("--metrics-addr", default="", help="additional URL for /health and /metrics")
+    add(
+        "--endpoints-auto-sync-interval",
+        default="0s",
+        help="interval between updates of the member list",
+    )
+    add("--tls-min-version", default="", choices=_VERSIONS, help="minimum TLS version for clients")
+    add("--tls-max-version", default="", choices=_VERSIONS, help="maximum TLS version for clients")
+    add(
+        "--grpc-keepalive-interval",
+        default="2h",
+        help="ping a client that has been idle for this long",
+    )
+    add(
+        "--grpc-keepalive-timeout",
+        default="20s",
+        help="disconnect a client that does not answer a ping in this time",
+    )
+    add("--grpc-keepalive-min-time", help="ignored; clients may ping at any rate")
+    _add_switch(add, "auto-tls", "generate a self-signed server certificate")
+    add(
+        "--self-signed-cert-validity",
+        type=int,
+        default=1,
+        help="validity of the self-signed certificate in years",
+    )
+    add("--data-dir", default="default.proxy", help="directory for the self-signed certificate")
     for name in ("--max-send-bytes", "--max-recv-bytes"):
-        add(name, help="accepted; members limit what they take")
-    _add_switch(add, "insecure-discovery", "accepted")
-    _add_switch(add, "debug", "log more")
+        add(name, help="ignored; members enforce their own limits")
+    _add_switch(add, "insecure-discovery", "ignored")
+    _add_switch(add, "debug", "enable debug logging")
     for name in (*REFUSED, *WITHOUT_EFFECT):
         add(f"--{name}", dest=name, nargs="?", const="true", help=argparse.SUPPRESS)
     return parser

@@ -29,10 +29,12 @@ def run_gateway(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="raftkvd gateway", description="a TCP gateway")
     commands = parser.add_subparsers(dest="command", required=True)
     start = commands.add_parser("start", help="pass TCP connections on to endpoints")
-    start.add_argument("--listen-addr", default="127.0.0.1:23790", help="where to listen")
-    start.add_argument("--endpoints", default="127.0.0.1:2379", help="HOST:PORT,... of members")
+    start.add_argument("--listen-addr", default="127.0.0.1:23790", help="address to listen on")
     start.add_argument(
-        "--retry-delay", default="1m0s", help="how long an endpoint that failed is left alone"
+        "--endpoints", default="127.0.0.1:2379", help="comma-separated members, as HOST:PORT"
+    )
+    start.add_argument(
+        "--retry-delay", default="1m0s", help="delay before retrying a failed endpoint"
     )
     options = parser.parse_args(put_command_first(arguments))
     start_logging("info")
