@@ -84,7 +84,9 @@ nav:
       - docs/reference/raftkvctl.md
       - docs/reference/python-api.md
       - docs/reference/python-guarantees.md
+      - docs/reference/limits.md
       - docs/reference/limits-and-differences.md
+      - docs/reference/etcd-test-suites.md
       - docs/reference/juju-behaviours.md
   - Explanation:
       - docs/explanation/bootstrap.md
