@@ -107,8 +107,10 @@ def test_keys_of_v3_are_listed_read_and_watched(cluster: Cluster, browser: Brows
         wait_for(lambda: "deleted app/live" in browser.text("#events"), WAIT_S, "the deletion")
     browser.type("#where", "<script>")
     wait_for(lambda: browser.text("#browser-note").startswith("1 key "), WAIT_S, "odd keys")
-    assert browser.text("#keys li") == "<script>alert(1)</script>"
-    browser.click("#keys li")
+    assert browser.text("#keys li") == "<script>alert(1)</\n1"
+    browser.click("#keys button")
+    wait_for(lambda: browser.text("#keys a") == "script>", WAIT_S, "the folder opens")
+    browser.click("#keys a")
     wait_for(lambda: browser.text("#detail pre") == "<b>markup</b>", WAIT_S, "markup is text")
 
 
