@@ -136,54 +136,28 @@ def _parser() -> argparse.ArgumentParser:
     start = commands.add_parser("start", help="pass gRPC calls on to members", allow_abbrev=False)
     add = start.add_argument
     add("--listen-addr", default="127.0.0.1:23790", help="address to listen on")
-    add(
-        "--endpoints",
-        default="127.0.0.1:2379",
-        help="comma-separated members, as HOST:PORT or URLs",
-    )
+    add("--endpoints", default="127.0.0.1:2379", help="members: HOST:PORT,... or URLs")
     add("--advertise-client-url", default="127.0.0.1:23790", help="URL to return from MemberList")
     add("--namespace", default="", help="prefix to add to all keys, hidden from clients")
     add("--cacert", default="", help="CA certificates to verify members")
     add("--cert", default="", help="client certificate to present to members")
-    add("--key", default="", help="private key for that certificate")
+    add("--key", default="", help="private key for --cert")
     _add_switch(add, "insecure-skip-tls-verify", "do not verify members' certificates")
     add("--cert-file", default="", help="server certificate to present to clients")
-    add("--key-file", default="", help="private key for that certificate")
+    add("--key-file", default="", help="private key for --cert-file")
     add("--trusted-ca-file", default="", help="CA certificates to verify clients")
     add("--client-crl-file", default="", help="revocation list for client certificates")
-    add("--listen-cipher-suites", default="", help="cipher suites of TLS 1.2, by Go's names")
-    add(
-        "--max-concurrent-streams",
-        type=int,
-        default=8192,
-        help="maximum concurrent calls per client",
-    )
+    add("--listen-cipher-suites", default="", help="TLS 1.2 cipher suites, using Go's names")
+    add("--max-concurrent-streams", type=int, default=8192, help="maximum calls per client")
     add("--metrics-addr", default="", help="additional URL for /health and /metrics")
-    add(
-        "--endpoints-auto-sync-interval",
-        default="0s",
-        help="interval between updates of the member list",
-    )
+    add("--endpoints-auto-sync-interval", default="0s", help="member list refresh interval")
     add("--tls-min-version", default="", choices=_VERSIONS, help="minimum TLS version for clients")
     add("--tls-max-version", default="", choices=_VERSIONS, help="maximum TLS version for clients")
-    add(
-        "--grpc-keepalive-interval",
-        default="2h",
-        help="ping a client that has been idle for this long",
-    )
-    add(
-        "--grpc-keepalive-timeout",
-        default="20s",
-        help="disconnect a client that does not answer a ping in this time",
-    )
+    add("--grpc-keepalive-interval", default="2h", help="idle time before a ping")
+    add("--grpc-keepalive-timeout", default="20s", help="time to wait for a ping's reply")
     add("--grpc-keepalive-min-time", help="ignored; clients may ping at any rate")
     _add_switch(add, "auto-tls", "generate a self-signed server certificate")
-    add(
-        "--self-signed-cert-validity",
-        type=int,
-        default=1,
-        help="validity of the self-signed certificate in years",
-    )
+    add("--self-signed-cert-validity", type=int, default=1, help="validity in years")
     add("--data-dir", default="default.proxy", help="directory for the self-signed certificate")
     for name in ("--max-send-bytes", "--max-recv-bytes"):
         add(name, help="ignored; members enforce their own limits")
