@@ -183,6 +183,43 @@ verify-snapshot:
       type: integer
       description: The same by revision.
   additionalProperties: false
+restore-drill:
+  description: |
+    Test the newest backup in the related bucket now.
+    The Juju leader restores it into a temporary member, and compares its keys with the cluster's. The
+    charm does this once a week by itself. Results: `result` (`passed`, `inconclusive` or `failed`),
+    `output`, `restore-seconds`. Large data takes minutes: use --wait=30m.
+  additionalProperties: false
+revert:
+  description: |
+    Return the keys with a prefix to an earlier state.
+    The cluster keeps serving. Without apply=true the action only shows what would change. It reads the
+    cluster's history, or the related bucket if that is compacted. Results: `revision`, `source`, `totals`,
+    `keys`, `notes`, `output`, `undo-revision`.
+    From the bucket, large data takes minutes: use --wait=30m.
+  params:
+    prefix:
+      type: string
+      description: The keys that begin with this text. Those created since then are deleted.
+    time:
+      type: string
+      description: Go back to the start of this second, such as "2026-12-18 14:03:20", which is UTC.
+    revision:
+      type: integer
+      description: Go back to this revision, instead of a time.
+    id:
+      type: string
+      description: Start from this snapshot in the bucket, as list-snapshots names it.
+    apply:
+      type: boolean
+      default: false
+      description: Write the changes.
+    ignore-lease:
+      type: boolean
+      default: false
+      description: Write keys whose lease has expired without a lease, instead of skipping them.
+  required: [prefix]
+  additionalProperties: false
 status-detail:
   description: |
     List every condition behind the status.

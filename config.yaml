@@ -111,7 +111,21 @@ options:
   snapshot-retention:
     type: int
     default: 7
-    description: How many scheduled snapshots are kept.
+    description: How many scheduled snapshots are kept. `recovery-window` keeps more in the bucket.
+  recovery-window:
+    type: string
+    default: ""
+    description: |
+      How far back you can restore from the bucket to any time, such as `36h`, `30d` or `8w`. The charm
+      keeps the last snapshot before the window, all changes since, and a snapshot for each day or week
+      in between. Empty keeps only what `snapshot-retention` says. A rollback to release 0.2 prunes the
+      bucket to `snapshot-retention` again.
+  restore-drill:
+    type: boolean
+    default: true
+    description: |
+      Whether the Juju leader restores the newest backup from the bucket into a temporary member once a
+      week, and compares its keys with the cluster's.
   archive-age:
     type: int
     default: 10

@@ -59,6 +59,7 @@ class EtcdCharmEvents(ops.CharmEvents):
     cluster_wake = ops.EventSource(ClusterWakeEvent)
     scheduled_snapshot = ops.EventSource(BackupJobEvent)
     triggered_snapshot = ops.EventSource(BackupJobEvent)
+    weekly_drill = ops.EventSource(BackupJobEvent)
 
 
 class EtcdCharm(ops.CharmBase):

@@ -105,6 +105,8 @@ variable "config" {
       "pause-after-unit-refresh",
       "port",
       "quota",
+      "recovery-window",
+      "restore-drill",
       "snapshot-key",
       "snapshot-retention",
       "snapshot-schedule",

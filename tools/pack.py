@@ -31,10 +31,10 @@ from pack_sbom import make_sbom
 from pack_wheels import MACHINES, MINORS, Pin, WheelCache, read_lock, unpack_wheel
 
 ROOT = Path(__file__).resolve().parent.parent
-PROJECT_PACKAGES = ("raftkv", "etcdwire", "kvclient", "raftkvctl", "localjuju")
+PROJECT_PACKAGES = ("raftkv", "etcdwire", "kvclient", "kvbackup", "raftkvctl", "localjuju")
 DISTRIBUTIONS = {"kvclient": ("kvclient", "etcdwire"), "localjuju": ("localjuju",)}
 """Parts that are of use without the engine."""
-CHARM_PACKAGES = ("etcd_charm", "kvclient", "etcdwire")
+CHARM_PACKAGES = ("etcd_charm", "kvbackup", "kvclient", "etcdwire")
 SOURCE_ONLY = ("charmhelpers",)
 NOT_ON_UNITS = ("setuptools", "pbr", "netaddr", "pycparser")
 """What charmhelpers and cffi name and what the charm never imports: see workload/machine/host.py."""

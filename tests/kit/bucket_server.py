@@ -1,16 +1,20 @@
-"""A server of S3 that knows its users: moto, from the environment of the clients of others."""
+"""Servers of S3 that know their users: moto, from the clients' environment, rclone and SeaweedFS."""
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
+from kvbackup.errors import BackupError
+from kvbackup.storage.bucket import Bucket
+from kvbackup.storage.s3 import S3Storage
 from tests.kit.servers import free_ports
 from tests.kit.waiting import wait_for
 
@@ -69,3 +73,64 @@ def serve_bucket(address: str, folder: Path) -> Iterator[BucketServer]:
     finally:
         process.terminate()
         process.wait()
+
+
+@contextmanager
+def serve_other(name: str, folder: Path) -> Iterator[BucketServer]:
+    """Serve on loopback with `rclone` or SeaweedFS's `weed`; skip the test if it is not in PATH."""
+    program = shutil.which(name)
+    if program is None:
+        pytest.skip(f"{name} is not in PATH: conda-forge has it")
+    port, *others = free_ports(8)
+    server = BucketServer(f"http://127.0.0.1:{port}", "backups", "not-a-real-secret")
+    data = folder / "data"
+    data.mkdir()
+    if name == "rclone":
+        words = ["serve", "s3", str(data), f"--addr=127.0.0.1:{port}", "--config=/dev/null"]
+        words.append(f"--auth-key={server.access_key},{server.secret_key}")
+    else:
+        words = _list_weed_flags(server, folder, port, others)
+    with (folder / f"{name}.log").open("wb") as log:
+        process = subprocess.Popen([program, *words], stdout=log, stderr=log, cwd=folder)
+    try:
+        wait_for(lambda: _make_bucket(server), 120, "the server takes objects")
+        yield server
+    finally:
+        process.kill()
+        process.wait()
+
+
+def _list_weed_flags(
+    server: BucketServer, folder: Path, port: int, others: list[int]
+) -> list[str]:
+    keys = {"accessKey": server.access_key, "secretKey": server.secret_key}
+    user = {"name": "backups", "credentials": [keys], "actions": ["Admin"]}
+    (folder / "s3.json").write_text(json.dumps({"identities": [user]}))
+    names = [
+        f"{part}.port{kind}" for part in ("master", "volume", "filer") for kind in ("", ".grpc")
+    ]
+    return [
+        *(
+            "server",
+            "-s3",
+            "-dir=data",
+            "-ip=127.0.0.1",
+            "-ip.bind=127.0.0.1",
+            "-s3.config=s3.json",
+        ),
+        *("-master.telemetry=false", "-s3.port.iceberg=0", "-volume.max=100", f"-s3.port={port}"),
+        *("-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock", "-volume.minFreeSpace=0"),
+        *(f"-{name}={one}" for name, one in zip([*names, "s3.port.grpc"], others, strict=True)),
+    ]
+
+
+def _make_bucket(server: BucketServer) -> bool:
+    bucket = Bucket("backups", server.access_key, server.secret_key, server.url)
+    storage = S3Storage(bucket)
+    with suppress(BackupError), storage._connect(is_brief=True) as client:
+        client.make_bucket("backups")
+    with suppress(BackupError):
+        storage.write("probe", b"probe")
+        storage.delete(["probe"])
+        return True
+    return False

@@ -99,6 +99,11 @@ class Page:
         """Leave out the next command, which contains a word; the reason is printed."""
         print(f"{self._page}: not run, {reason}: {self._take(word)}")
 
+    def leave(self, reason: str) -> None:
+        """Leave out all remaining commands; the reason is printed."""
+        while self._commands:
+            self.skip("", reason)
+
     def prepare(self, word: str) -> str:
         """Return the next command, filled in, for a test that runs it in its own way."""
         command = self._take(word)

@@ -125,6 +125,11 @@ class Code(enum.Enum):
         "A scheduled snapshot failed, or snapshots do not reach the bucket.",
         "Correct the bucket, `snapshot-key`, or what the message names.",
     )
+    DRILL_FAILED = (
+        Level.BLOCKED,
+        "The newest backup could not be restored, or its keys differ from the cluster's.",
+        "Correct what the message names. Then run the actions `snapshot` and `restore-drill`.",
+    )
     CANNOT_FOLLOW = (
         Level.BLOCKED,
         "The option `follow` is set, but this cluster takes writes of its own.",
@@ -221,7 +226,11 @@ class Code(enum.Enum):
     PLAIN_HTTP = (Level.ACTIVE, "Clients connect without TLS.", "Set `tls=true`.")
     ZONE_UNKNOWN = (Level.ACTIVE, "No unit is in `leader-zone`.", "Correct the option.")
     CLIENT_PENDING = (Level.ACTIVE, "A related application's request is still incomplete.", "")
-    BACKUP = (Level.ACTIVE, "The age of the last snapshot, or what the bucket still lacks.", "")
+    BACKUP = (
+        Level.ACTIVE,
+        "The last snapshot and restore drill, or what the bucket still lacks.",
+        "",
+    )
     ARCHIVE_BEHIND = (
         Level.ACTIVE,
         "Changes have not reached the bucket for two minutes.",

@@ -10,13 +10,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NewType
 
-from etcd_charm.cluster.backups.records import ArchiveReport, SnapshotRecord
+from etcd_charm.cluster.backups.records import DrillRecord, SnapshotRecord
 from etcd_charm.cluster.damage import Damage, Repairs
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.usage import Usage
 from etcdwire.data_classes import frozen
+from kvbackup.archiver.report import ArchiveReport
 
 UnitName = NewType("UnitName", str)
 """A unit as Juju names it: `etcd/0`."""
@@ -566,6 +567,8 @@ class Facts(ModelFacts):
     bucket_problem: str = ""
     """Why the bucket takes no snapshots. Empty but for the leader."""
     archive: ArchiveReport = field(default_factory=ArchiveReport)
+    drill: DrillRecord | None = None
+    """`None` without a bucket, with drills turned off, and on other units than the leader."""
     bucket_awaited: str = ""
     """Who has not said yet which bucket it is."""
     engine: EngineFacts = field(default_factory=EngineFacts)

@@ -13,6 +13,7 @@ from itertools import count
 from typing import Any, Final
 
 from etcdwire.data_classes import frozen
+from kvbackup.repository.retention import Retention, parse_window
 
 HEARTBEAT_MS_MIN: Final = 10
 HEARTBEAT_MS_MAX: Final = 5_000
@@ -92,6 +93,8 @@ class Settings:
     has_default_schedule: bool = True
     """Whether the option is empty: a related bucket then brings a schedule."""
     snapshot_retention: int = 7
+    recovery_window_s: int = 0
+    has_drill: bool = True
     archive_age_s: int = 10
     """How old a change may be before it is in the related bucket; 0 archives none."""
     memory_limit_bytes: int = 0
@@ -117,6 +120,11 @@ class Settings:
     def compacts_early(self) -> bool:
         """Whether history gives way when the quota is nearly used up."""
         return self.early_compaction and int(self.compaction_retention.rstrip("hms")) > 0
+
+    @property
+    def retention(self) -> Retention:
+        """What the bucket keeps."""
+        return Retention(self.snapshot_retention, self.recovery_window_s)
 
     @property
     def has_auth(self) -> bool:
@@ -216,6 +224,13 @@ def _calendar(value: Option) -> object:
     return "" if text == "never" else text
 
 
+def _window(value: Option) -> int:
+    try:
+        return parse_window(str(value).strip())
+    except ValueError as error:
+        raise _UnusableError(str(error)) from None
+
+
 def _names(value: Option) -> tuple[str, ...]:
     names = [name for name in re.split(r"[\s,]+", str(value)) if name]
     wrong = [name for name in names if not is_host(name.replace("{unit}", "unit-0"))]
@@ -286,6 +301,8 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("snapshot_schedule", "snapshot-schedule", _calendar),
     ("has_default_schedule", "snapshot-schedule", lambda value: not str(value).strip()),
     ("snapshot_retention", "snapshot-retention", _whole(1, 1000)),
+    ("recovery_window_s", "recovery-window", _window),
+    ("has_drill", "restore-drill", _yes_or_no),
     ("archive_age_s", "archive-age", _whole(0, 3600)),
     ("memory_limit_bytes", "memory-limit", _size_or_none(MEMORY_LIMIT_MIN)),
     ("metrics_port", "metrics-port", _whole(0, METRICS_PORT_MAX)),

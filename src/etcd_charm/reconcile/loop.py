@@ -392,7 +392,7 @@ class Reconciler:
         if not facts.is_dying and facts.restore is None:
             keep_archiver(self._charm, self._workload, facts)
         facts = look_at_bucket(self._charm, self._workload, facts)
-        catch_up(self._workload, facts)
+        catch_up(self._charm, self._workload, facts)
         return facts, plan
 
     def _execute(self, plan: Plan, facts: Facts) -> tuple[list[Step], Retry | None]:

@@ -11,12 +11,11 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import astuple, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from etcd_charm.cluster.backups.jobs import Job
-from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
+from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     ClusterView,
@@ -25,7 +24,6 @@ from etcd_charm.cluster.facts import (
     MemberId,
     RebuildState,
 )
-from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
@@ -67,13 +65,12 @@ from etcd_charm.workload import (
     trial,
 )
 from etcd_charm.workload.admin import Admin, order_urls
-from etcd_charm.workload.archives import service as archiving
 from etcd_charm.workload.backups import restoring, schedule, snapshots, v2_keys
+from etcd_charm.workload.backups.local import LocalBackups
 from etcd_charm.workload.engines import builds, config_files, service, sync_times
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import (
     Addresses,
-    Archiving,
     Engine,
     Followed,
     Maintenance,
@@ -83,7 +80,6 @@ from etcd_charm.workload.engines.interface import (
     RestoreReport,
     SnapshotEntry,
     SnapshotFile,
-    SnapshotStore,
     Supplies,
     Wanted,
 )
@@ -97,17 +93,14 @@ from etcd_charm.workload.machine import (
     listeners,
     occupancy,
 )
-from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
+from etcd_charm.workload.machine.memory import FirstStart
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.storage import DataDirectory
-from etcd_charm.workload.notes import Notes
 from etcd_charm.workload.upkeep import Upkeep
+from kvclient import Client
 
 logger = logging.getLogger(__name__)
 
-GOOD_HOLDS_S = 240
-"""Less than Juju lets pass between two update-status."""
-REFUSED_HOLDS_S = 30
 FINGERPRINT_CHARS = 16
 
 
@@ -116,12 +109,11 @@ def choose_engine(paths: Paths, name: str) -> Engine:
     return EtcdEngine(paths) if name == "etcd" else RaftkvEngine(paths)
 
 
-class LocalWorkload(Notes):
+class LocalWorkload(LocalBackups):
     """An engine under systemd on this machine. What the methods do is said in the interface."""
 
     def __init__(self, paths: Paths) -> None:
-        super().__init__(MemoryFile(paths.memory))
-        self._paths = paths
+        super().__init__(paths)
         self.etcd_program = paths.etcd_program
         self._data = DataDirectory(paths, self._memory)
         self._keys = KeyFiles(paths)
@@ -597,6 +589,12 @@ class LocalWorkload(Notes):
         self.prepare(wanted, storage)
         return restoring.verify_snapshot(self._machine, wanted, storage, source)
 
+    def serve_snapshot(
+        self, wanted: Wanted, storage: Path | None, source: Path
+    ) -> AbstractContextManager[Client]:
+        self.prepare(wanted, storage)
+        return restoring.serve_snapshot(self._machine, wanted, storage, source)
+
     def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
         return snapshots.keep_snapshot(source, target, kept)
 
@@ -605,42 +603,6 @@ class LocalWorkload(Notes):
 
     def open_scratch_folder(self) -> AbstractContextManager[Path]:
         return restoring.open_scratch_folder(self._data.choose_home(self._storage))
-
-    def open_store(self, bucket: Bucket) -> SnapshotStore:
-        from etcd_charm.workload.backups.object_store import ObjectStore  # noqa: PLC0415 - takes a while
-
-        return ObjectStore(bucket)
-
-    def check_bucket(self, bucket: Bucket) -> str:
-        memory, now_s = self._memory.load(), int(time.time())
-        asked = hashlib.sha256(repr(astuple(bucket)).encode()).hexdigest()
-        holds_s = REFUSED_HOLDS_S if memory.bucket_problem else GOOD_HOLDS_S
-        if asked == memory.bucket_asked and 0 <= now_s - memory.bucket_asked_s < holds_s:
-            return memory.bucket_problem
-        problem = self.open_store(bucket).find_problem()
-        self._memory.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
-        return problem
-
-    def keep_archiver(self, unit: str, wanted: Archiving) -> None:
-        archiving.keep(self._paths, unit, wanted)
-
-    def read_archiver(self) -> ArchiveReport:
-        return archiving.judge_report(self._paths, int(time.time()))
-
-    def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
-        archiving.end(self._paths, unit, brings_rest=brings_rest)
-
-    def replay_changes(
-        self, archive: Path, changes: Path, arguments: Sequence[str]
-    ) -> tuple[Path, bool]:
-        return archiving.replay(self._paths, archive, changes, arguments)
-
-    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
-        since_s = schedule.read_since(self._paths, unit)
-        return charm_metrics.find_next(calendar, max(after_s, since_s)) if since_s else None
-
-    def start_job(self, unit: str, job: Job) -> None:
-        schedule.start_job(self._paths, unit, job)
 
     def _swap_restored(self, restore_id: str) -> None:
         if self._memory.load().force_alone:  # that was for adopted data which does not start

@@ -3,8 +3,7 @@
 import shutil
 
 from etcd_charm.workload import trial
-from etcd_charm.workload.archives import service as archiving
-from etcd_charm.workload.backups import schedule
+from etcd_charm.workload.backups import archive_service, schedule
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.machine import charm_metrics
@@ -17,7 +16,7 @@ def remove_unit(machine: Machine, unit: str) -> None:
     service.cancel_wakes(unit)
     schedule.keep_timer(paths, unit, "")
     charm_metrics.keep_page(paths, unit, 0, {})
-    archiving.end(paths, unit, brings_rest=False)
+    archive_service.end(paths, unit, brings_rest=False)
     for name in (machine.engine.service, service.WATCH):
         paths.find_unit_file(name).unlink(missing_ok=True)
     trial.end(machine)

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Final
 
 from etcdwire import messages as m
+from kvbackup.revert.live_history import list_keys
 from kvclient import Client, KvClientError, prefix_end
 from kvclient.errors import is_compacted
 from raftkvctl import printing
@@ -16,7 +17,6 @@ from raftkvctl.grammar import Commands
 from raftkvctl.keys.export_format import format_row
 from raftkvctl.keys.requests import to_bytes
 from raftkvctl.options import Options, UsageError, connect
-from raftkvctl.past.live_history import list_keys
 from raftkvctl.progress import with_progress
 
 PAGE_KEYS_MAX: Final = 256

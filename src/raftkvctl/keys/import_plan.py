@@ -5,9 +5,9 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator
 
+from kvbackup.revert.difference import Change
 from raftkvctl import printing
 from raftkvctl.keys.export_format import FormatError, Record
-from raftkvctl.past.difference import Change
 
 
 class ImportPlan:

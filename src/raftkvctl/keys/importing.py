@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Final, TextIO, TypeVar, cast
 
 from etcdwire import messages as m
+from kvbackup.revert.difference import TXN_BYTES_MAX, Change, build_txn, find_overtaken, split
+from kvbackup.revert.live_history import is_too_large, read_rows
 from kvclient import Client, RequestError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
@@ -27,8 +29,6 @@ from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
 from raftkvctl.keys.requests import to_bytes
 from raftkvctl.keys.txn_text import open_saved
 from raftkvctl.options import InputError, Options, UsageError, connect
-from raftkvctl.past.difference import TXN_BYTES_MAX, Change, build_txn, find_overtaken, split
-from raftkvctl.past.live_history import is_too_large, read_rows
 from raftkvctl.progress import with_progress
 
 T = TypeVar("T")

@@ -16,6 +16,8 @@ from crc32c import crc32c
 
 from etcdwire.changes.rows import Row, key_of
 from etcdwire.data_classes import frozen
+from kvbackup.storage.folder import write_whole
+from kvbackup.storage.interface import read_pieces
 from kvclient.archive import ArchiveError
 from raftkv.backend import schema
 from raftkv.backend.environment import Environment, RowWrite
@@ -31,7 +33,7 @@ from raftkv.replica.codecs.replica_state import founding_state
 from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import bootstrap_hard_state
 from raftkv.snapshot import etcd_form
-from raftkv.snapshot.replay import Continuation, follow, write_replayed
+from raftkv.snapshot.replay import follow, write_replayed
 from raftkv.snapshot.restore import RowWriter, import_file
 from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkv.values import ClusterId, Member, MemberId
@@ -40,6 +42,7 @@ from raftkvctl.offline.static_cluster import parse_static_cluster
 from raftkvctl.offline.whole_files import making
 from raftkvctl.offline.whole_members import NewMember, demand_free, making_member
 from raftkvctl.options import UsageError
+from raftkvctl.past.archived import Continuation
 from raftkvctl.progress import Progress, with_progress
 
 _OWN_V2: Final = (etcd_form.OWN_V2, etcd_form.OWN_V2_AUTH)
@@ -110,6 +113,25 @@ class Target:
         return self.wal_dir or self.data_dir / "member" / "wal"
 
 
+def check_target(target: Target) -> tuple[ClusterId, MemberId, list[Member]]:
+    """Return the new cluster's ID, this member's ID, and all members.
+
+    Raises:
+        UsageError: contradictory flags, or a directory that exists.
+    """
+    cluster_id, members = parse_static_cluster(target.initial_cluster, target.token)
+    mine = [m for m in members if m.name == target.name]
+    if not mine:
+        raise UsageError(f"--initial-cluster does not name {target.name!r}")
+    if set(mine[0].peer_urls) != set(target.advertise_peer_urls.split(",")):
+        raise UsageError(
+            f"--initial-cluster gives {target.name} the URLs {','.join(mine[0].peer_urls)}, but "
+            f"--initial-advertise-peer-urls is {target.advertise_peer_urls}: make them equal",
+        )
+    demand_free(target.data_dir / "member", target.log_dir)
+    return cluster_id, mine[0].member_id, members
+
+
 def restore(
     path: Path,
     target: Target,
@@ -130,16 +152,7 @@ def restore(
         UsageError: contradictory flags, a damaged snapshot, or a directory that exists.
         OSError: a file cannot be read or written.
     """
-    cluster_id, members = parse_static_cluster(target.initial_cluster, target.token)
-    mine = [m for m in members if m.name == target.name]
-    if not mine:
-        raise UsageError(f"--initial-cluster does not name {target.name!r}")
-    if set(mine[0].peer_urls) != set(target.advertise_peer_urls.split(",")):
-        raise UsageError(
-            f"--initial-cluster gives {target.name} the URLs {','.join(mine[0].peer_urls)}, but "
-            f"--initial-advertise-peer-urls is {target.advertise_peer_urls}: make them equal",
-        )
-    demand_free(target.data_dir / "member", target.log_dir)
+    cluster_id, member_id, members = check_target(target)
     tell = partial(Progress().tell, "{:,} rows restored")
     fill = partial(
         import_file, path, bump_revision=bump_revision, continuation=continuation, tell=tell
@@ -149,7 +162,7 @@ def restore(
             _checking(path, skip_hash_check=skip_hash_check) as demand_unchanged,
             making_member(target.data_dir, target.log_dir) as new,
         ):
-            _write(fill, new, cluster_id, mine[0].member_id, members)
+            _write(fill, new, cluster_id, member_id, members)
             if skip_hash_check:
                 _warn_of_omitted_v2(path)
             demand_unchanged()
@@ -198,26 +211,51 @@ def demand_end(path: Path, continuation: Continuation, *, reads_all: bool) -> No
         raise UsageError(str(error)) from None
 
 
-def replay(path: Path, target: Path, continuation: Continuation) -> None:
-    """Write a snapshot with later changes as a new snapshot, for the tools of any engine.
+def verify(path: Path, continuation: Continuation | None) -> int:
+    """Check a snapshot and all changes after it, without making anything. Return the last revision.
+
+    Raises:
+        UsageError: the snapshot is damaged, or changes are missing.
+        OSError: a file cannot be read.
+    """
+    if continuation is not None:
+        demand_end(path, continuation, reads_all=True)
+        return continuation.revision
+    try:
+        check_hash(path)
+    except DamagedDatabaseError as error:
+        raise UsageError(str(error)) from None
+    return inspect(path).revision
+
+
+def replay(path: Path, target: Path, continuation: Continuation | None) -> None:
+    """Write a snapshot with any later changes as a new snapshot, for the tools of any engine.
 
     Raises:
         UsageError: a damaged snapshot, or changes that do not continue it.
         OSError: a file cannot be read or written.
     """
-    _demand_new(target)
+    demand_new(target)
     if path.resolve() == target.parent.resolve() / f"{target.name}.part":
         raise UsageError(f"{path} is the name of {target} while it is made: name another file")
     try:
         with _checking(path) as demand_unchanged, making(target) as partial_file:
-            write_replayed(path, partial_file, continuation)
+            if continuation is None:
+                _copy_privately(path, partial_file)
+            else:
+                write_replayed(path, partial_file, continuation)
             demand_unchanged()
-            _demand_new(target)  # another command may have made it meanwhile
+            demand_new(target)  # another command may have made it meanwhile
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
 
 
-def _demand_new(target: Path) -> None:
+def _copy_privately(source: Path, target: Path) -> None:
+    with source.open("rb") as file:
+        write_whole(target, read_pieces(file))
+
+
+def demand_new(target: Path) -> None:
     if target.exists():
         raise UsageError(f"{target} exists: name a file to make")
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import argparse
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
@@ -15,6 +17,7 @@ from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.offline.whole_files import making
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.past import archived
+from raftkvctl.past.backup_flags import add_key_flags, parse_source
 from raftkvctl.progress import Progress
 
 EXIT_INTERRUPTED = 5
@@ -29,12 +32,13 @@ def add_commands(
     inner = snapshot.add_subparsers(dest="snapshot_command", metavar="COMMAND", required=True)
     command = inner.add_parser(
         "save",
-        help="save a snapshot of one endpoint in a file",
+        help="save a snapshot of one endpoint in a file or a repository",
         parents=[common],
         allow_abbrev=False,
     )
-    command.add_argument("file", type=Path, help="- for standard output, such as a pipe")
+    _add_save_flags(command)
     command.set_defaults(run=_snapshot_save)
+    _add_repository_commands(inner, common)
     command = inner.add_parser(
         "status", help="hash, revision and size of a file", parents=[common], allow_abbrev=False
     )
@@ -42,13 +46,12 @@ def add_commands(
     command.set_defaults(run=_snapshot_status)
     command = inner.add_parser(
         "restore",
-        help="restore a file into the data directory of a new member",
+        help="restore a file or a repository into the data directory of a new member",
         parents=[common],
         allow_abbrev=False,
     )
-    command.add_argument("file", type=Path)
+    _add_source(command)
     _add_restore_flags(command)
-    archived.add_flags(command, is_required=False)
     command.set_defaults(run=_snapshot_restore)
     command = inner.add_parser(
         "replay",
@@ -56,10 +59,53 @@ def add_commands(
         parents=[common],
         allow_abbrev=False,
     )
-    command.add_argument("file", type=Path)
+    _add_source(command)
     command.add_argument("target", type=Path, metavar="NEW")
-    archived.add_flags(command, is_required=True)
     command.set_defaults(run=_snapshot_replay)
+
+
+def _add_save_flags(command: argparse.ArgumentParser) -> None:
+    add = command.add_argument
+    add(
+        "file", type=parse_source,
+        help="- for standard output, or the URL of a repository: s3://… or file://…",
+    )  # fmt: skip
+    add_key_flags(command, writes=True)
+    add(
+        "--keep", type=int, default=None, metavar="N",
+        help="save it in the repository's scheduled/, and keep the newest N there with their changes",
+    )  # fmt: skip
+    add(
+        "--recovery-window", default=None, metavar="30d",
+        help="the same, and keep all that a restore to any time in this window needs",
+    )  # fmt: skip
+
+
+def _add_repository_commands(
+    inner: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
+) -> None:
+    command = inner.add_parser(
+        "list", help="list the snapshots of repositories, and the times that they can restore",
+        parents=[common], allow_abbrev=False,
+    )  # fmt: skip
+    command.add_argument("url", help="s3://BUCKET/PREFIX or file:///FOLDER")
+    add_key_flags(command)
+    command.set_defaults(run=_snapshot_list)
+    command = inner.add_parser(
+        "verify", help="read and check all that a restore would read", parents=[common],
+        allow_abbrev=False,
+    )  # fmt: skip
+    _add_source(command)
+    command.set_defaults(run=_snapshot_verify)
+
+
+def _add_source(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "file", type=parse_source,
+        help="a snapshot, or the URL of a repository (for its latest state) or of a snapshot in it",
+    )  # fmt: skip
+    archived.add_flags(command)
+    add_key_flags(command)
 
 
 def _add_restore_flags(command: argparse.ArgumentParser) -> None:
@@ -114,6 +160,13 @@ def _add_hashkv(
 def _snapshot_save(options: Options, arguments: argparse.Namespace) -> int:
     if len(options.endpoints) != 1:
         raise UsageError("snapshot must be requested to one selected node, not multiple ones")
+    if isinstance(arguments.file, str):
+        from raftkvctl.past import repository_commands  # noqa: PLC0415 - takes a while
+
+        return repository_commands.save(options, arguments)
+    for flag in ("encryption-key-file", "keep", "recovery-window"):
+        if getattr(arguments, flag.replace("-", "_")) is not None:
+            raise UsageError(f"--{flag} is for a repository: name s3://… or file://…")
     if str(arguments.file) == "-":
         return _snapshot_to_pipe(options)
     if arguments.file.exists() and (
@@ -227,30 +280,76 @@ def _hashkv(options: Options, arguments: argparse.Namespace) -> int:
     return 0
 
 
+def _snapshot_list(options: Options, arguments: argparse.Namespace) -> int:
+    from raftkvctl.past import repository_commands  # noqa: PLC0415 - takes a while
+
+    return repository_commands.list_snapshots(options, arguments)
+
+
+@contextmanager
+def _open_source(
+    arguments: argparse.Namespace, near: Path | None = None
+) -> Iterator[tuple[Path, archived.Continuation | None]]:
+    """Give the database that a command names, and the changes after it. ``near`` has room for copies."""
+    from kvbackup.repository.planning import Point  # noqa: PLC0415 - takes a while
+    from kvbackup.snapshot_files import is_packed_file  # noqa: PLC0415
+    from raftkvctl.past.repositories import open_backup  # noqa: PLC0415
+
+    source: Path | str = arguments.file
+    if isinstance(source, str):
+        if arguments.changes is not None:
+            raise UsageError("--changes is for a snapshot file: a repository has its own changes")
+        if arguments.to_revision < 0:
+            raise UsageError(f"--to-revision={arguments.to_revision} is negative")
+        point = Point(archived.read_time(arguments.to_time), arguments.to_revision)
+        with open_backup(source, point, arguments, near) as backup:
+            yield backup.database, backup.continuation
+        return
+    continuation = archived.read_flags(arguments)
+    if source.is_file() and is_packed_file(source):
+        with open_backup(source, Point(), arguments, near) as backup:
+            yield backup.database, continuation
+    else:
+        yield source, continuation
+    if continuation:
+        continuation.warn_if_unchecked(source)
+        continuation.warn_if_ended_before(source)
+
+
+def _snapshot_verify(options: Options, arguments: argparse.Namespace) -> int:
+    del options
+    from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
+
+    with _open_source(arguments) as (database, continuation):
+        revision = restore.verify(database, continuation)
+    print(f"Revision {revision} can be restored")
+    return 0
+
+
 def _snapshot_restore(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
 
     if arguments.bump_revision < 0 or arguments.mark_compacted != (arguments.bump_revision > 0):
         raise UsageError("--bump-revision needs a number above 0, together with --mark-compacted")
-    continuation = archived.read_flags(arguments)
-    restore.restore(
-        arguments.file,
-        restore.Target(
-            name=arguments.name,
-            data_dir=Path(arguments.data_dir or f"{arguments.name}.etcd"),
-            wal_dir=Path(arguments.wal_dir) if arguments.wal_dir else None,
-            initial_cluster=arguments.initial_cluster,
-            token=arguments.initial_cluster_token,
-            advertise_peer_urls=arguments.initial_advertise_peer_urls,
-        ),
-        skip_hash_check=arguments.skip_hash_check,
-        bump_revision=arguments.bump_revision,
-        continuation=continuation,
+    target = restore.Target(
+        name=arguments.name,
+        data_dir=Path(arguments.data_dir or f"{arguments.name}.etcd"),
+        wal_dir=Path(arguments.wal_dir) if arguments.wal_dir else None,
+        initial_cluster=arguments.initial_cluster,
+        token=arguments.initial_cluster_token,
+        advertise_peer_urls=arguments.initial_advertise_peer_urls,
     )
+    restore.check_target(target)  # before a long download
+    with _open_source(arguments, target.data_dir) as (database, continuation):
+        restore.restore(
+            database,
+            target,
+            skip_hash_check=arguments.skip_hash_check,
+            bump_revision=arguments.bump_revision,
+            continuation=continuation,
+        )
     if continuation:
-        continuation.warn_if_unchecked(arguments.file)
-        continuation.warn_if_ended_before(arguments.file)
         print(f"Restored up to revision {continuation.revision}")
     return 0
 
@@ -259,10 +358,11 @@ def _snapshot_replay(options: Options, arguments: argparse.Namespace) -> int:
     del options
     from raftkvctl.offline import restore  # noqa: PLC0415 - takes a while
 
-    continuation = archived.read_flags(arguments)
-    assert continuation is not None, "--changes is required"
-    restore.replay(arguments.file, arguments.target, continuation)
-    continuation.warn_if_unchecked(arguments.file)
-    continuation.warn_if_ended_before(arguments.file)
-    print(f"Snapshot of revision {continuation.revision} saved at {arguments.target}")
+    if arguments.changes is None and not isinstance(arguments.file, str):
+        raise UsageError("a snapshot file needs --changes, the folder that `archive` writes")
+    restore.demand_new(arguments.target)
+    with _open_source(arguments, arguments.target.parent) as (database, continuation):
+        restore.replay(database, arguments.target, continuation)
+    revision = (continuation or restore.inspect(arguments.target)).revision
+    print(f"Snapshot of revision {revision} saved at {arguments.target}")
     return 0

@@ -15,14 +15,14 @@ from kvclient.archive.times import parse_time
 from raftkvctl.options import UsageError
 
 
-def add_flags(command: argparse.ArgumentParser, *, is_required: bool) -> None:
+def add_flags(command: argparse.ArgumentParser) -> None:
     """Declare which changes follow a snapshot."""
     add = command.add_argument
     add(
-        "--changes", type=Path, default=None, required=is_required, metavar="DIR",
+        "--changes", type=Path, default=None, metavar="DIR",
         help="continue with the changes that `archive` keeps in this folder",
     )  # fmt: skip
-    add("--to-revision", type=int, default=0, metavar="N", help="the last one of them")
+    add("--to-revision", type=int, default=0, metavar="N", help="the last change to replay")
     add(
         "--to-time", default=None, metavar="TIME",
         help='only what was there when this second began: "2026-12-18 14:03:20" is UTC, '
@@ -106,13 +106,13 @@ def read_flags(arguments: argparse.Namespace, *, is_live: bool = False) -> Conti
     if arguments.changes is None:
         if not is_live and (second or arguments.to_revision):
             flag = "--to-time" if second else "--to-revision"
-            raise UsageError(f"{flag} needs --changes, the folder that `archive` writes")
+            raise UsageError(f"{flag} needs --changes, the folder that `archive` writes, or a URL")
         return None
     return Continuation(arguments.changes, arguments.to_revision, second)
 
 
-def read_time(text: str | None) -> int:
-    """The second that ``--to-time`` names; 0 without the flag.
+def read_time(text: str | None, flag: str = "--to-time") -> int:
+    """The second that a flag names; 0 without the flag.
 
     Raises:
         UsageError: it is no time. An empty one is a variable that was not set: nobody means the end by it.
@@ -122,4 +122,4 @@ def read_time(text: str | None) -> int:
     try:
         return parse_time(text) or 1  # both are before any cluster
     except ValueError as error:
-        raise UsageError(f"--to-time: {error}") from None
+        raise UsageError(f"{flag}: {error}") from None

@@ -1,35 +1,25 @@
-"""Commands of the v3 mode: ``archive`` keeps every change of a cluster in a folder."""
+"""Commands of the v3 mode: ``archive`` keeps every change of a cluster in a folder or a repository."""
 
 from __future__ import annotations
 
 import argparse
-import errno
 import sys
-import time
-from collections.abc import Sequence
 from itertools import pairwise, zip_longest
 from pathlib import Path
-from typing import Final
 
 from etcdwire.changes.segments import Span
 from etcdwire.data_classes import changeable
-from kvclient import Client
-from kvclient.archive.chain import find_begin, find_end
-from kvclient.archive.collector import REMEDY, Collector
-from kvclient.archive.errors import DivergedError
-from kvclient.archive.folder import drop_partial, list_spans, read_end, write_segment
-from kvclient.archive.following import NAMESPACE, Following, look_at_any
-from kvclient.archive.proxies import has_namespace
-from kvclient.archive.recognition import has_other_keys
+from kvbackup.archiver import plain_folder
+from kvclient.archive.chain import find_end
+from kvclient.archive.folder import list_spans
+from kvclient.archive.following import Following
 from kvclient.archive.verification import verify
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.keys.running import Interrupted, raise_signals, stop_on_signals
 from raftkvctl.options import Options, UsageError, connect, parse_duration_s
 from raftkvctl.past.archived import Continuation
-
-ROOM_PAUSE_S: Final = 1.0
-_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+from raftkvctl.past.backup_flags import add_key_flags, parse_source
 
 
 def add_commands(
@@ -38,12 +28,12 @@ def add_commands(
     """Declare ``archive``."""
     command = commands.add_parser(
         "archive",
-        help="keep every change in a folder, for `snapshot restore --changes`",
+        help="keep every change in a folder or a repository, for `snapshot restore`",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
-    add("folder", type=Path)
+    add("folder", type=parse_source, help="or the URL of a repository: s3://… or file://…")
     add("--age", default="10s", metavar="10s", help="how old a change may be before it is kept")
     add(
         "--rev", type=int, default=0, metavar="N",
@@ -58,12 +48,19 @@ def add_commands(
         "--metrics-file", type=Path, default=None, metavar="FILE",
         help="say here how far the archive is, for the textfile collector of Prometheus",
     )  # fmt: skip
+    add_key_flags(command, writes=True)
     command.set_defaults(run=_archive)
 
 
 def _archive(options: Options, arguments: argparse.Namespace) -> int:
-    folder: Path = arguments.folder
-    if arguments.verify:
+    folder: Path | str = arguments.folder
+    if isinstance(folder, str) and (arguments.verify or arguments.rev):
+        raise UsageError(
+            "--rev and --verify are for folders: check a repository with snapshot verify"
+        )
+    if isinstance(folder, Path) and arguments.encryption_key_file is not None:
+        raise UsageError(f"only a repository is encrypted: name file://{folder.resolve()}")
+    if isinstance(folder, Path) and arguments.verify:
         return _verify(options, folder, arguments.snapshots)
     if arguments.snapshots:
         raise UsageError("snapshots are for --verify")
@@ -72,18 +69,28 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         raise UsageError(f"--age={arguments.age} is too short: the least is 1s")
     if arguments.rev < 0:
         raise UsageError(f"--rev={arguments.rev} is negative")
+    metrics = _Metrics(arguments.metrics_file)
+    if isinstance(folder, str):
+        from raftkvctl.past import repository_commands  # noqa: PLC0415 - takes a while
+
+        return repository_commands.archive(options, arguments, age_s, metrics.write)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     raise_signals()
     with connect(options) as client:
-        collector = _begin(client, folder, arguments.rev)
+        try:
+            collector = plain_folder.resume(client, folder, arguments.rev)
+        except plain_folder.StartError as error:
+            raise UsageError(str(error)) from None
         collector.age_s = age_s
 
         following = Following(
             client,
             collector,
-            lambda name, data: _keep(folder, name, data, signals),
+            lambda name, data: plain_folder.write_patiently(
+                folder, name, data, _say, lambda: bool(signals)
+            ),
             _say,
-            _Metrics(arguments.metrics_file, collector).write,
+            lambda revision, second: metrics.write(collector.first_revision, revision, second),
             warn=_say,
         )
         signals = stop_on_signals(following.stop)
@@ -93,41 +100,21 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
     raise Interrupted(signals[0])
 
 
-def _keep(folder: Path, name: str, data: bytes, signals: Sequence[int]) -> None:
-    """Write a segment, on a full disk once there is room; the cluster keeps later changes so long."""
-    is_told = False
-    while True:
-        try:
-            write_segment(folder, name, data)
-        except OSError as error:
-            if error.errno not in _FULL or signals:
-                raise
-            if not is_told:
-                _say(f"{folder}: {error.strerror}: archiving goes on when there is room")
-                is_told = True
-            time.sleep(ROOM_PAUSE_S)
-        else:
-            if is_told:
-                _say(f"{folder}: archiving goes on")
-            return
-
-
 @changeable
 class _Metrics:
     """The file of ``--metrics-file``, if there is one."""
 
     file: Path | None
-    collector: Collector
     _has_failed: bool = False
 
-    def write(self, revision: int, second: int) -> None:
+    def write(self, first_revision: int, revision: int, second: int) -> None:
         """All changes up to a revision are kept, and there was none after it until this second.
 
         A failure is reported once: a file that never appears does not get old, so no alert fires.
         """
         if self.file is None:
             return
-        text = _format_metrics(self.collector.first_revision, revision, second)
+        text = _format_metrics(first_revision, revision, second)
         partial_file = Path(f"{self.file}.part")
         try:
             partial_file.write_text(text)
@@ -199,30 +186,6 @@ def _describe_failure(snapshot: Path, error: Exception) -> str:
     if isinstance(error, OSError) and str(error.filename) == str(snapshot):
         return f"{snapshot}: {error.strerror}"
     return f"{snapshot}: {str(error).removeprefix(f'{snapshot}: ')}"
-
-
-def _begin(client: Client, folder: Path, revision: int) -> Collector:
-    """Go on where the folder ends; an empty one begins now."""
-    drop_partial(folder)
-    end = read_end(folder)
-    cluster_id, look, _ = look_at_any(client)
-    if has_namespace(client):
-        raise UsageError(NAMESPACE)
-    if revision > look.revision + 1:
-        raise UsageError(f"--rev={revision} is in the future: the last one is {look.revision}")
-    if end is None:
-        first = max(revision or look.revision + 1, 2)  # the first revision has no change
-        collector = Collector(first, first_revision=first)
-    else:
-        last, newest = end
-        if revision not in (0, last.last + 1):
-            raise UsageError(f"--rev={revision}: {folder} goes on at revision {last.last + 1}")
-        collector = Collector(last.last + 1, last.cluster_id, last.last_second)
-        collector.newest, collector.first_revision = newest, find_begin(list_spans(folder))
-    collector.see(cluster_id, look)
-    if has_other_keys(client, folder):
-        raise DivergedError(f"the cluster has other keys than the end of the archive: {REMEDY}")
-    return collector
 
 
 def _say(text: str) -> None:

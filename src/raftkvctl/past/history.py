@@ -6,20 +6,14 @@ import argparse
 import sys
 from collections import deque
 from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
 from etcdwire import messages as m
 from etcdwire.changes.segments import Moment
-from kvclient import Client
-from kvclient.archive.folder import History
-from kvclient.archive.times import format_time
-from raftkvctl import printing
-from raftkvctl.grammar import Commands
-from raftkvctl.keys import requests
-from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
-from raftkvctl.options import Options, UsageError, connect
-from raftkvctl.past.live_history import (
+from kvbackup.revert.live_history import (
     find_compacted,
     list_keys,
     read_changes,
@@ -27,8 +21,17 @@ from raftkvctl.past.live_history import (
     read_rows,
     told_to_repeat,
 )
-from raftkvctl.past.noted_times import NotedTimes
-from raftkvctl.past.states import demand_rest, demand_same, open_history, read_archived
+from kvbackup.revert.noted_times import TIMEOUT_S, NotedTimes
+from kvbackup.revert.states import demand_rest, demand_same, open_history, read_archived
+from kvclient import Client
+from kvclient.archive.folder import History
+from kvclient.archive.times import format_time
+from raftkvctl import printing
+from raftkvctl.cluster.reaching import connect_member
+from raftkvctl.grammar import Commands
+from raftkvctl.keys import requests
+from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
+from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.progress import with_progress
 
 
@@ -93,7 +96,9 @@ def _history(options: Options, arguments: argparse.Namespace) -> int:
             printing.print_key_values(rows, use_hex=options.use_hex, values_only=True)
             return 0
         if options.output == "simple":
-            noted = NotedTimes(options, client)
+            noted = NotedTimes(
+                client, partial(connect_member, replace(options, timeout_s=TIMEOUT_S))
+            )
             for event in events:
                 row = event.kv or m.KeyValue()
                 moment = times.get(row.mod_revision) or noted.find_moment(row.mod_revision)

@@ -25,6 +25,16 @@ from etcdwire.changes.rows import rows_of
 from etcdwire.changes.segments import SegmentBuilder, Span, name_segment
 from etcdwire.changes.times import TIMES_PATH, TimesRequest, TimesResponse, unpack_moments
 from etcdwire.hot import encode_key_value
+from kvbackup.repository.planning import Point
+from kvbackup.revert.live_history import (
+    ALL_KEYS,
+    read_changes,
+    read_header,
+    read_rows,
+    told_to_repeat,
+)
+from kvbackup.revert.states import demand_same, find_past, open_history
+from kvbackup.revert.writing import Revert
 from kvclient import Client, ClientTLS, KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.collector import Collector
@@ -34,17 +44,8 @@ from kvclient.archive.following import Following
 from kvclient.archive.times import format_time
 from kvclient.archive.verification import verify
 from raftkvctl.__main__ import run
+from raftkvctl.cluster.reaching import connect_member
 from raftkvctl.options import Options
-from raftkvctl.past.archived import Continuation
-from raftkvctl.past.live_history import (
-    ALL_KEYS,
-    read_changes,
-    read_header,
-    read_rows,
-    told_to_repeat,
-)
-from raftkvctl.past.reverting import Revert
-from raftkvctl.past.states import demand_same, find_past, open_history
 from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_restore import control, run_control
 from tests.integration.daemon.test_snapshot_form import RESTORED_AS, etcdctl, start
@@ -53,7 +54,7 @@ from tests.kit.engines import engine
 from tests.kit.servers import SOURCES, Cluster, command_of
 from tests.kit.waiting import wait_for
 
-OPTIONS = Options((), ClientTLS(), 1, "simple", use_hex=False)
+REACH = partial(connect_member, Options((), ClientTLS(), 1, "simple", use_hex=False))
 
 
 class Writer(threading.Thread):
@@ -409,8 +410,9 @@ def test_a_revert_from_an_archive_beside_a_writer(tmp_path: Path) -> None:
         wait_for(lambda: list_spans(changes) and list_spans(changes)[-1].last == last, 5, "it")
         stop_archive(archiving)
         client.compact(last)
-        wanted = Continuation(changes, revision, 0)
-        revert = Revert(client, *find_past(OPTIONS, client, wanted, b"app/", b"app0"))
+        revert = Revert(
+            client, *find_past(client, REACH, changes, Point(0, revision), (b"app/", b"app0"))
+        )
         client.put("app/b", "3")
         revert.write(revert.find_changes(b"app/", b"app0"))
         assert dict(client.get_prefix("app/")) == {b"app/a": b"1", b"app/b": b"1"}
@@ -461,7 +463,7 @@ def test_a_revert_between_random_writes_is_exact(seed: int, tmp_path: Path) -> N
                 client.compact(compacted)
             target = chance.choice(list(states))
             write(2)
-            past = find_past(OPTIONS, client, Continuation(changes, target, 0), *span)
+            past = find_past(client, REACH, changes, Point(0, target), span)
             write(3)
             revert = Revert(client, *past)
             found = revert.find_changes(*span)

@@ -14,6 +14,9 @@ from typing import Any
 
 import pytest
 
+from kvbackup.archiver.plain_folder import StartError, resume
+from kvbackup.revert import live_history
+from kvbackup.revert.live_history import ALL_KEYS, read_changes
 from kvclient import Client, KvClientError
 from kvclient.archive.chain import find_end
 from kvclient.archive.collector import Collector
@@ -21,10 +24,6 @@ from kvclient.archive.folder import list_spans
 from kvclient.archive.following import NAMESPACE, _CheckedCursor, look_at
 from kvclient.archive.proxies import watch_unmerged
 from raftkvctl.__main__ import run
-from raftkvctl.options import UsageError
-from raftkvctl.past import live_history
-from raftkvctl.past.archiving import _begin
-from raftkvctl.past.live_history import ALL_KEYS, read_changes
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby_behind_proxies import run_proxy
 from tests.kit.engines import engine
@@ -77,8 +76,8 @@ def test_a_namespace_is_refused_whenever_it_comes(site: Site) -> None:
             client.status()
             client.put("a", "2")
             assert NAMESPACE in archiver.communicate(timeout=30)[1]
-            with pytest.raises(UsageError, match="has a namespace"):
-                _begin(client, site.changes, 0)
+            with pytest.raises(StartError, match="has a namespace"):
+                resume(client, site.changes, 0)
     assert list_spans(site.changes) == [(2, 2)]
 
 

@@ -1,4 +1,4 @@
-"""The charm's archiver with a real cluster and a bucket in memory: away, handed over, full."""
+"""The archiver of a repository with a real cluster and a bucket in memory: away, handed over, full."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ from pathlib import Path
 
 import pytest
 
-from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import Bucket, format_place
-from etcd_charm.cluster.interfaces.histories import make_branch, name_history
-from etcd_charm.workload import archiver
-from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.archiver import Archiver
-from etcd_charm.workload.archives.service import REPORT, read_report
-from etcd_charm.workload.archives.store import ArchiveStore
-from etcd_charm.workload.backups import encryption
-from etcd_charm.workload.engines.interface import Archiving
-from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SegmentBuilder, name_segment
 from etcdwire.hot import encode_key_value
 from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
+from kvbackup.archiver import uploading as archiver
+from kvbackup.archiver.report import REPORT, read_report
+from kvbackup.archiver.uploading import Archiver, ArchiverOptions
+from kvbackup.errors import BackupError
+from kvbackup.repository.histories import make_branch, name_history
+from kvbackup.repository.layout import format_place
+from kvbackup.repository.repository import Repository
+from kvbackup.repository.restoring import Restorer
+from kvbackup.repository.retention import Retention
+from kvbackup.storage import encryption
+from kvbackup.storage.interface import Entry
 from kvclient import Client
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History, list_spans
 from tests.integration.daemon.test_standby import standby_command
+from tests.kit.memory_storage import FakeStore
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
-from tests.unit.etcd_charm.fake_engine import FakeStore
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +55,7 @@ class Unit:
     def __init__(self, cluster: Cluster, home: Path, store: FakeStore, key: str = "") -> None:
         self.home = home
         self._urls = tuple(cluster.endpoints)
-        self.archive = ArchiveStore(store, "app", key)
+        self.archive = Repository(store, "app", key)
         self.until_s = 0
         """What it shows to Prometheus."""
         self.branch = ""
@@ -75,12 +75,10 @@ class Unit:
 
     @contextmanager
     def run(self, *, collects: bool = True) -> Iterator[threading.Thread]:
-        bucket = Bucket("backups", "a", "s")
-        order = Archiving(
-            bucket, "app", "", 1, 2, self._urls, collects, self.branch, self.cluster_id
+        options = ArchiverOptions(
+            self._urls, 1, Retention(2), collects, self.branch, self.cluster_id
         )
-        home = Paths(charm=self.home, root=self.home)
-        made = Archiver(order, self.archive, self.home, Admin(home), self.show, self.run_hook)
+        made = Archiver(options, self.archive, self.home, Client, self.show, self.run_hook)
         thread = threading.Thread(target=made.run)
         thread.start()
         try:
@@ -102,7 +100,7 @@ class Unit:
 
 
 def has_revision(
-    archive: ArchiveStore, cluster_id: int, revision: int, branch: str = ""
+    archive: Repository, cluster_id: int, revision: int, branch: str = ""
 ) -> Callable[[], bool]:
     return lambda: find_end(archive.list_segments(name_history(cluster_id, branch))) >= revision
 
@@ -184,11 +182,11 @@ class SlowStore(FakeStore):
         self._turn = threading.Lock()
         self.meanwhile: list[Callable[[], object]] = []
 
-    def list_names(self, folder: str) -> list[str]:
+    def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
         with self._turn:
             while self.meanwhile:
                 self.meanwhile.pop()()
-        return super().list_names(folder)
+        return super().list_objects(folder, skipped)
 
 
 def test_what_the_former_leader_brings_meanwhile_is_not_taken_for_lost(
@@ -253,7 +251,7 @@ def test_a_segment_that_went_from_the_bucket_asks_for_a_snapshot(
                 last = client.put("k", "1")
                 wait_for(has_revision(unit.archive, cluster_id, last), 10, "it is in the bucket")
             segments = unit.archive.list_segments(name_history(cluster_id))
-            store.remove(name for span, name in segments.items() if span.last == last - 1)
+            store.delete(name for span, name in segments.items() if span.last == last - 1)
             client.put("k", "2")
             wait_for(lambda: read_report(tmp_path).lacks_snapshot, 10, "the gap is reported")
     assert read_report(tmp_path).gap_s
@@ -264,9 +262,9 @@ def test_a_problem_with_outdated_changes_stays_reported(cluster: Cluster, tmp_pa
     said: list[str] = []
 
     class LockedStore(FakeStore):
-        def remove(self, names: Iterable[str]) -> None:
+        def delete(self, names: Iterable[str]) -> None:
             said.append(read_report(tmp_path).problem)
-            raise NeedsOperator("access is denied")
+            raise BackupError("access is denied")
 
     with Unit(cluster, tmp_path, LockedStore()).run():
         wait_for(lambda: len(said) > 2, 10, "it has tried again")
@@ -378,7 +376,7 @@ def test_a_cluster_that_lost_changes_begins_an_archive_of_its_own(
         row = encode_key_value(b"k", revision + 1, revision + 1, 1, b"lost", 0)
         builder.add([(revision + 1 << 21, row)], 5)
         name = name_segment(revision + 1, revision + 1)
-        unit.archive.put(f"{cluster_id:x}", name, builder.finish({}))
+        unit.archive.write_segment(f"{cluster_id:x}", name, builder.finish({}))
         assert client.put("k", "another") == revision + 1
         with unit.run():
             unit.await_end()
@@ -501,7 +499,7 @@ class Rebuilt:
         for found in self.next.archive.list_restorable():
             folder = self._home / found.history
             folder.mkdir()
-            self.next.archive.fetch(found, folder)
+            Restorer(self.next.archive).fetch(found, folder)
             history = History(folder, found.base.revision)
             rows = history.rows(history.last_revision)
             values.append([decode(KeyValue, row).value for _, row in rows])
@@ -590,15 +588,15 @@ class AbsentStore(FakeStore):
 
     lists = False
 
-    def list_names(self, folder: str) -> list[str]:
+    def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
         if self.problem and not self.lists:
-            raise NeedsOperator(self.problem)
-        return super().list_names(folder)
+            raise BackupError(self.problem)
+        return super().list_objects(folder, skipped)
 
-    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
+    def read_many(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
         if self.problem:
-            raise NeedsOperator(self.problem)
-        return super().read_all(names, size_bytes)
+            raise BackupError(self.problem)
+        return super().read_many(names, size_bytes)
 
 
 def archive_until_joined(rebuilt: Rebuilt, value: str) -> None:
@@ -681,5 +679,5 @@ def test_changes_keep_the_key_that_they_were_archived_with(
                     wait_for(has_revision(unit.archive, cluster_id, last), 20, "in the bucket")
     (tmp_path / "fetched").mkdir()
     (found,) = old.archive.list_restorable()
-    old.archive.fetch(found, tmp_path / "fetched", revision=revision + 1)
+    Restorer(old.archive).fetch(found, tmp_path / "fetched", revision=revision + 1)
     assert History(tmp_path / "fetched", revision).last_revision == revision + 1

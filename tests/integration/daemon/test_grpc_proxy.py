@@ -19,12 +19,11 @@ from pathlib import Path
 import pytest
 
 from etcdwire import messages as m
+from kvbackup.archiver.plain_folder import StartError, resume
 from kvclient import Client, ClientTLS, KeptLease, Lock, RequestError, Unavailable, Watch
 from raftkv.api.versions import API_VERSION
 from raftkv.proxy.namespace import SHOW_ALL_KEYS
 from raftkvctl.__main__ import run
-from raftkvctl.options import UsageError
-from raftkvctl.past.archiving import _begin
 from tests.conformance.api import runner
 from tests.kit.authority import Authority
 from tests.kit.servers import Cluster, Process, free_ports, is_healthy
@@ -154,8 +153,8 @@ def test_no_archive_begins_in_a_namespace(cluster: Cluster, tmp_path: Path) -> N
         Client([proxy.url], timeout_s=20) as client,
     ):
         wait_for(lambda: is_healthy(proxy.url), 60, "the proxy")
-        with pytest.raises(UsageError, match="this proxy has a namespace"):
-            _begin(client, tmp_path, 0)
+        with pytest.raises(StartError, match="this proxy has a namespace"):
+            resume(client, tmp_path, 0)
 
 
 def test_a_namespace_is_not_seen_by_its_clients(cluster: Cluster, tmp_path: Path) -> None:

@@ -13,13 +13,13 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.changes.rows import key_of, rows_of
+from kvbackup.revert.live_history import ALL_KEYS, read_changes
 from kvclient import Client
 from kvclient.archive.chain import find_end
 from kvclient.archive.folder import History, list_spans
 from kvclient.archive.tally import Tally
 from kvclient.methods.applied_index import replays_refused_writes
 from kvclient.methods.versions import may_withhold_deletions
-from raftkvctl.past.live_history import ALL_KEYS, read_changes
 from tests.integration.daemon.test_archive import start_archive
 from tests.integration.daemon.test_standby import standby_of, wait_equal
 from tests.kit.servers import Cluster, command_of

@@ -4,6 +4,7 @@ One story on one model. The store is a server on this machine, at the address wh
 a charm with the published library of the interface `s3` hands it out.
 """
 
+import re
 import time
 
 import jubilant
@@ -125,9 +126,14 @@ def test_the_engine_etcd_goes_back_to_a_revision_too(juju, store, tmp_path):
     juju.integrate("real-etcd:s3-parameters", PROVIDER)
     wait_for_app(juju, "real-etcd", "active", "verified snapshot")
     keys = Keys(juju, tmp_path, "real-etcd")
+    listed = juju.run("real-etcd/0", "list-snapshots").results["output"]
+    (snapshot_id,) = re.findall(r"id=(\S+-real-etcd-\S+)", listed)
     good = keys.put("kept", "for ever")
     mistake = keys.put("kept", "by mistake")
     wait_for(lambda: reaches(juju, "real-etcd/0", mistake), 30, "the mistake is in the bucket")
+    assert juju.run("real-etcd/0", "restore-drill").results["result"] == "passed"
+    params = {"prefix": "kept", "revision": good, "id": snapshot_id}
+    assert juju.run("real-etcd/0", "revert", params).results["keys"] == 'change "kept"'
     options = {"revision": good, "allow-revision-rollback": True}
     assert juju.run("real-etcd/0", "restore", options).results["restore"]["state"] == "restored"
     wait_healthy(juju, 1, "real-etcd")

@@ -1,31 +1,48 @@
-"""An operator relates a bucket and sets nothing else. One story on one model."""
+"""An operator relates a bucket and takes no snapshot. Each story has a model of its own."""
 
 import re
+import subprocess
+from contextlib import ExitStack, contextmanager
+from urllib.parse import urlsplit
 
 import pytest
 
-from tests.integration.etcd.conftest import BUCKET, ETCD
+from tests.integration.etcd.conftest import BUCKET, ETCD, open_model
+from tests.integration.etcd.manual.test_pages_without_juju import open_daemon, open_network
 from tests.integration.etcd.stories import Keys, reaches, wait_healthy
 from tests.integration.etcd.test_buckets import PROVIDER, wait_for_app
 from tests.kit.bucket_server import find_own_address, serve_bucket
+from tests.kit.pages import ROOT, Page, Shell, wait_next_second
 from tests.kit.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.story]
 
+KEY = "a phrase that nobody guesses"
 
-@pytest.fixture(scope="module")
-def store(juju, tmp_path_factory):
+
+@contextmanager
+def relate_bucket(juju, folder, key=""):
     juju.deploy(BUCKET, PROVIDER)
     juju.deploy(ETCD, "etcd")
     status = wait_healthy(juju, 1)
     address = find_own_address(status.apps["etcd"].units["etcd/0"].public_address)
-    with serve_bucket(address, tmp_path_factory.mktemp("store")) as server:
+    with serve_bucket(address, folder) as server:
         keys = {"access-key": server.access_key, "secret-key": server.secret_key}
         uri = juju.add_secret("store-keys", keys)
         juju.grant_secret(uri, PROVIDER)
         options = {"endpoint": server.url, "bucket": "backups", "s3-uri-style": "path"}
         juju.config(PROVIDER, {**options, "credentials": uri})
+        if key:
+            secret = juju.add_secret("etcd-snapshots", {"key": key})
+            juju.grant_secret(secret, "etcd")
+            juju.config("etcd", {"snapshot-key": secret})
         juju.integrate("etcd:s3-parameters", PROVIDER)
+        yield server
+
+
+@pytest.fixture(scope="module")
+def store(juju, tmp_path_factory):
+    with relate_bucket(juju, tmp_path_factory.mktemp("store")) as server:
         yield server
 
 
@@ -64,3 +81,59 @@ def test_a_restored_cluster_gets_a_snapshot_of_its_own(juju, store):
         return sum("-new-etcd-" in one for one in list_triggered(juju, "new-etcd/0"))
 
     wait_for(lambda: count_own() == 2, 240, "the second one has waited for the rate limit")
+
+
+def test_an_encrypted_bucket_is_drilled_reverted_from_and_outlives_its_model(tmp_path):
+    (tmp_path / "snapshot.key").write_text(f"{KEY}\n")
+    with ExitStack() as outside:
+        with open_model() as juju:
+            server = outside.enter_context(relate_bucket(juju, tmp_path, KEY))
+            wait_for_app(juju, "etcd", "active", "verified snapshot")
+            keys = Keys(juju, tmp_path)
+            keys.put("app/colour", "blue")
+            wait_next_second()  # a change counts from when the archiver has noticed it
+            when = wait_next_second()
+            mistake = keys.put("app/colour", "mistake")
+            params = {"prefix": "app/", "time": when}
+            assert juju.run("etcd/0", "revert", params).results["source"] == "cluster"
+            keys.put("other", "stays")
+            wait_for(lambda: reaches(juju, "etcd/0", mistake + 1), 60, "it is in the bucket")
+            juju.run("etcd/0", "compact")
+            results = juju.run("etcd/0", "revert", {**params, "apply": True}).results
+            assert (results["source"], results["keys"]) == ("bucket", 'change "app/colour"')
+            assert (keys.get("app/colour"), keys.get("other")) == ("blue", "stays")
+            wait_for(lambda: reaches(juju, "etcd/0", mistake + 2), 60, "the revert is archived")
+            assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
+            wait_for_app(juju, "etcd", "active", "restore drill passed")
+            outside.enter_context(keep_reachable(server.url))
+        assert restore_by_the_manual(server, tmp_path) == ["app/colour", "blue", "other", "stays"]
+
+
+@contextmanager
+def keep_reachable(url):
+    """The server listens on the model's bridge, whose address goes with the model."""
+    words = [f"{urlsplit(url).hostname}/32", "dev", "lo"]
+    subprocess.run(["ip", "address", "add", *words], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["ip", "address", "del", *words], check=True)
+
+
+def restore_by_the_manual(server, folder):
+    (folder / "access.key").write_text(server.access_key)
+    (folder / "secret.key").write_text(server.secret_key)
+    (folder / ".venv").symlink_to(ROOT / ".venv")
+    page = Page("docs/how-to/recover-without-juju.md", Shell(folder, {"HOME": str(folder)}))
+    for word in ("inspect", "--force-new-cluster", "member list"):
+        page.skip(word, "that is the page's other procedure")
+    page.skip("pip install", "the project's environment has the extra")
+    page.replace("https://s3.example.org", server.url)
+    listed = page.run("snapshot list", shows="restorable: ")
+    page.replace("s3://backups/prod-etcd-5d95dc27", listed.split()[0])
+    page.run("openssl req")
+    with open_network() as network, open_daemon(network, folder, page.prepare("raftkvd")):
+        shell, read = Shell(folder, {}, network), page.prepare("--prefix")
+        wait_for(lambda: shell.run(read).returncode == 0, 60, "the member serves")
+        page.end()
+        return shell.run(read).stdout.split()

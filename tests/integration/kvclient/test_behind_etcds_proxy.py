@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from etcdwire.errors import Code
+from kvbackup.revert.live_history import read_changes
 from kvclient import AsyncClient, AsyncKeptLease, Client, KeptLease, RequestError
 from raftkvctl.__main__ import run
-from raftkvctl.past.live_history import read_changes
 from tests.kit.engines import engine
 from tests.kit.servers import PATIENT_S, Cluster, command_of, free_ports
 from tests.kit.waiting import wait_for

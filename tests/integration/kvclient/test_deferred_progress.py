@@ -8,9 +8,9 @@ import time
 import pytest
 
 from etcdwire import messages as m
+from kvbackup.revert.live_history import read_changes
 from kvclient import Client
 from kvclient.watches import ALL_WATCHES
-from raftkvctl.past.live_history import read_changes
 from tests.kit.strict_server import Line, StrictServer
 
 pytestmark = pytest.mark.long

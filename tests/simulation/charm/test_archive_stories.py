@@ -13,18 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import ENCRYPTED, Bucket, format_place
-from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
-from etcd_charm.workload import archiver
-from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.archiver import Archiver
-from etcd_charm.workload.archives.choice import Point, Present, Restorable
-from etcd_charm.workload.archives.service import SPOOL
-from etcd_charm.workload.archives.store import ArchiveStore
-from etcd_charm.workload.backups import encryption
-from etcd_charm.workload.engines.interface import Archiving
-from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.cluster.interfaces.buckets import TERMS
 from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import (
     SegmentBuilder,
@@ -34,12 +23,27 @@ from etcdwire.changes.segments import (
     parse_name,
 )
 from etcdwire.hot import encode_key_value
+from kvbackup.archiver import uploading as archiver
+from kvbackup.archiver.report import SPOOL
+from kvbackup.archiver.uploading import Archiver, ArchiverOptions
+from kvbackup.errors import BackupError
+from kvbackup.repository.catalogue import Present, Restorable
+from kvbackup.repository.histories import make_branch, name_history, parse_history
+from kvbackup.repository.layout import format_place
+from kvbackup.repository.planning import Point
+from kvbackup.repository.repository import Repository
+from kvbackup.repository.restoring import Restorer
+from kvbackup.repository.retention import Retention
+from kvbackup.storage import encryption
+from kvbackup.storage.encrypted import ENCRYPTED
+from kvclient import Client
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.folder import History
 from kvclient.archive.times import format_time
+from tests.kit.memory_storage import FakeStore
 from tests.kit.sweeps import SWEEP
-from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
+from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 
 SEEDS = 8 * SWEEP
 STEPS = 25
@@ -48,10 +52,9 @@ POINTS = 8
 """Restores after each step."""
 
 
-def make_archiver(home: Path, archive: ArchiveStore) -> Archiver:
+def make_archiver(home: Path, archive: Repository) -> Archiver:
     """One that only brings what is on its machine."""
-    order = Archiving(Bucket("b", "a", "s"), "app", "", 1, KEPT, (), collects=False)
-    return Archiver(order, archive, home, Admin(Paths(charm=home, root=home)))
+    return Archiver(ArchiverOptions((), 1, Retention(KEPT), collects=False), archive, home, Client)
 
 
 class Story:
@@ -83,19 +86,19 @@ class Story:
         self.is_clock_right = seed % 2 == 0
         self.snapshots: dict[str, list[Row]] = {}
         self.homes = homes
-        self.away: list[tuple[Path, ArchiveStore]] = []
+        self.away: list[tuple[Path, Repository]] = []
         """Machines with changes that the bucket has not got."""
 
     @property
-    def archive(self) -> ArchiveStore:
-        return ArchiveStore(self.store, "app", self.key)
+    def archive(self) -> Repository:
+        return Repository(self.store, "app", self.key, TERMS)
 
     @property
     def history(self) -> str:
         return name_history(self.cluster, self.branch)
 
     def write(self) -> None:
-        self.archive.put(self.history, *self.make_segment())
+        self.archive.write_segment(self.history, *self.make_segment())
 
     def make_segment(self) -> tuple[str, bytes]:
         count = len(self.rows)
@@ -162,7 +165,7 @@ class Story:
         assert self.archive.begin(self.history)
         end = find_end(self.archive.list_segments(self.history))
         if 0 < end <= count:
-            self.archive.put(self.history, *self.pack(end - 1))
+            self.archive.write_segment(self.history, *self.pack(end - 1))
 
     def lose_leader(self) -> None:
         """Its last changes wait on its machine."""
@@ -199,10 +202,10 @@ class Story:
         for name in names:
             (self.homes / name).write_bytes(self.store.objects[f"app/changes/{history}/{name}"])
         with suppress(SegmentError):  # there is a gap between them
-            ArchiveStore(self.store, "app").put_joined(
+            Repository(self.store, "app").write_joined(
                 history, (self.homes / name for name in names)
             )
-            self.store.remove(f"app/changes/{history}/{name}" for name in names)
+            self.store.delete(f"app/changes/{history}/{name}" for name in names)
         after = self.archive.list_continued()
         assert [one.last_revision for one in after] == [one.last_revision for one in before]
 
@@ -221,7 +224,7 @@ class Story:
         self.tick()
         segment = self.make_segment()
         for one in (history, self.history):
-            self.archive.put(one, *segment)
+            self.archive.write_segment(one, *segment)
         self.strayed[history] = count + 1
 
     def change_key(self) -> None:
@@ -236,8 +239,8 @@ class Story:
         self.store.objects |= dict.fromkeys((copy, *uploads), b"")
         twins = [name.replace("/", "/scheduled/") for name in sorted(self.snapshots)[:KEPT]]
         self.store.objects |= dict.fromkeys(twins, b"")
-        self.archive.drop_outdated(self.history, KEPT)
-        self.store.remove(twins)
+        self.archive.prune_segments(self.history, Retention(KEPT))
+        self.store.delete(twins)
         assert copy in self.store.objects
         kept = sorted(name for name in self.snapshots if "/kept-" not in name)[-KEPT:]
         for one, left in zip(before, self.archive.list_continued(), strict=False):
@@ -245,7 +248,7 @@ class Story:
 
     def check(self, found: Restorable, folder: Path) -> None:
         folder.mkdir()
-        self.archive.fetch(found, folder)
+        Restorer(self.archive).fetch(found, folder)
         own, whole = self.snapshots[found.base.snapshot_id], self.histories[found.history]
         changes = History(folder, found.base.revision).rows(found.last_revision, *own[-1:])
         assert [*own, *changes] == whole[: found.last_revision - 1]
@@ -257,8 +260,8 @@ class Story:
         is_dated = found.base.history == found.history == name_history(1)
         if own and found.chain[0].first <= found.base.revision and not self.has_changed_key:
             made = self.seconds[own[-1]]
-            assert self.archive.has_changes_of(found, made) or not is_dated
-            assert not self.archive.has_changes_of(found, made + 1)
+            assert Restorer(self.archive).has_changes_of(found, made) or not is_dated
+            assert not Restorer(self.archive).has_changes_of(found, made + 1)
 
     def check_key(self, found: Restorable) -> None:
         """The part that is listed for a key ends exactly where that opens no more."""
@@ -288,10 +291,10 @@ class Story:
         if last < found.last_revision:
             rest = f"is revision {last}$"
             rest += "|alone restores that snapshot$" if last <= found.base.revision else ""
-            with pytest.raises(NeedsOperator, match=rest):
-                self.archive.fetch(found, folder, revision=found.last_revision)
+            with pytest.raises(BackupError, match=rest):
+                Restorer(self.archive).fetch(found, folder, revision=found.last_revision)
         if last > found.base.revision:
-            self.archive.fetch(found, folder, revision=last)
+            Restorer(self.archive).fetch(found, folder, revision=last)
             own = self.snapshots[found.base.snapshot_id]
             changes = History(folder, found.base.revision).rows(last, *own[-1:])
             assert [*own, *changes] == self.histories[found.history][: last - 1]
@@ -303,13 +306,13 @@ class Story:
         shutil.rmtree(changes := self.homes / "restored", ignore_errors=True)
         changes.mkdir(parents=True)
         try:
-            found = self.archive.choose(point, KEPT, present)
-            revision = self.archive.fetch_until(found, point, changes)
+            found = Restorer(self.archive).choose(point, Retention(KEPT), present)
+            revision = Restorer(self.archive).fetch_until(found, point, changes)
             history = History(changes, found.base.revision)
             history.demand(revision)
             own = self.snapshots[found.base.snapshot_id]
             return [*own, *history.rows(revision, *own[-1:])]
-        except (ArchiveError, NeedsOperator):
+        except ArchiveError:
             return None
 
     def check_present(self) -> None:
@@ -402,9 +405,9 @@ def test_two_histories_that_arrive_in_any_order_are_never_mixed(seed, tmp_path):
             segments.append(story.make_segment())
         histories.append(story.rows)
     for segment in story.rng.sample(segments, len(segments)):
-        story.archive.put("1", *segment)
+        story.archive.write_segment("1", *segment)
     (found,) = story.archive.list_restorable()
-    story.archive.fetch(found, tmp_path)
+    Restorer(story.archive).fetch(found, tmp_path)
     for last in range(found.base.revision, found.last_revision + 1):
         with suppress(ArchiveError):
             restored = [*kept, *History(tmp_path, found.base.revision).rows(last, kept[-1])]
@@ -439,7 +442,7 @@ def test_a_time_that_the_clock_had_twice_is_refused_as_by_raftkvctl(seed, tmp_pa
     for number in range(20):
         story.second += -story.rng.randrange(1, 20) if number == step_at else 3
         name, data = story.make_segment()
-        story.archive.put(story.history, name, data)
+        story.archive.write_segment(story.history, name, data)
         (whole / name).write_bytes(data)
     for second in range(start + 4, start + 60):
         try:
@@ -468,7 +471,7 @@ def test_a_leader_that_was_cut_off_hides_no_times_of_the_next_one(seed, tmp_path
         story.rows = rows[:end]
         name, data = story.pack(first)
         if name not in story.store.list_names(f"app/changes/{story.history}"):
-            story.archive.put(story.history, name, data)
+            story.archive.write_segment(story.history, name, data)
     for point, restored in zip(points, known, strict=True):
         assert restored is None or story.restore_to(point) == restored
 
@@ -479,7 +482,7 @@ def test_a_snapshot_dates_its_changes_although_they_are_archived_later(tmp_path)
     for step in (story.take_snapshot, story.tick, story.tick):
         story.tick()
         step()
-    story.archive.put(story.history, *story.pack(0))
+    story.archive.write_segment(story.history, *story.pack(0))
     second = story.second
     story.tick()
     story.write()

@@ -23,6 +23,7 @@ RIGHT = {
     "leader-zone": ("north", "south"),
     "quota": ("4G", "auto"),
     "snapshot-schedule": ("daily",),
+    "recovery-window": ("30d",),
     "follow": ("secret:d57v0dnmp25c762e5vpg",),
     "snapshot-key": ("secret:d57v0dnmp25c762e5vpg",),
 }
@@ -36,6 +37,7 @@ PARAMETERS: dict[str, tuple[Any, ...]] = {
     "to": UNITS,
     "time": ("2026-12-18 14:03:20", "noon", ""),
     "id": ("m/a/b.tar.gz", ""),
+    "prefix": ("app/", ""),
     "since": ("2h", ""),
     "at": ("noon", ""),
     "plane": ("peer", "client", "server", "all"),

@@ -5,14 +5,15 @@ the model of the simulation, so that steps have their real consequences.
 """
 
 import hashlib
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+import io
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
 from etcd_charm.cluster.backups.jobs import Job
-from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
+from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.damage import Cause, Damage
 from etcd_charm.cluster.disk import Disk
@@ -29,7 +30,6 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
-from etcd_charm.cluster.interfaces.buckets import Bucket, list_outdated
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import (
     AddLearner,
@@ -52,9 +52,9 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
     UpdateMember,
 )
+from etcd_charm.workload.backups.interface import Archiving
 from etcd_charm.workload.engines.interface import (
     Addresses,
-    Archiving,
     Fingerprint,
     Followed,
     FollowedOptions,
@@ -67,6 +67,12 @@ from etcd_charm.workload.engines.interface import (
     Supplies,
     Wanted,
 )
+from etcdwire.errors import Code
+from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
+from kvbackup.archiver.report import ArchiveReport
+from kvbackup.storage.bucket import Bucket
+from kvclient import RequestError
+from tests.kit.memory_storage import FakeStore
 from tests.simulation.charm.cluster_model import Cluster
 
 ENDS_OF_COPIES = (
@@ -81,67 +87,22 @@ ENDS_OF_COPIES = (
 """What an operator appends to the name of a folder."""
 
 
-class FakeStore:
-    """A bucket in memory."""
+class FakeKeys:
+    """A client of a member that has one key."""
 
     def __init__(self) -> None:
-        self.objects: dict[str, bytes] = {}
-        self.problem = ""
-        self.keys: list[str] = []
-        """What came with each call."""
-        self.places: dict[str, str] = {}
-        self.made: dict[str, str] = {}
+        self.value = b"v"
+        self.refusal: Exception | None = None
+        self.revisions: list[int] = []
 
-    def put(self, archive: Path, folder: str, key: str = "", place: str = "") -> str:
-        if self.problem:
-            raise NeedsOperator(self.problem)
-        self.keys.append(key)
-        self.places[f"{folder}/{archive.name}"] = place
-        self.objects[f"{folder}/{archive.name}"] = b"data"
-        return f"{folder}/{archive.name}"
+    def call(self, *_: object) -> None:
+        raise RequestError(Code.UNIMPLEMENTED, "it notes no times")
 
-    def get(self, snapshot_id: str, target: IO[bytes], key: str = "") -> None:
-        self.keys.append(key)
-        if snapshot_id not in self.objects:
-            raise NeedsOperator("there is no such snapshot")
-        target.write(self.objects[snapshot_id])
-
-    def list_snapshots(self, folder: str = "") -> tuple[SnapshotEntry, ...]:
-        names = sorted(n for n in self.objects if n.startswith(folder) and "/changes/" not in n)
-        names.sort(key=lambda name: Path(name).name)
-        return tuple(
-            SnapshotEntry(Path(name), 4, self.made.get(name, "2026-01-02"))
-            for name in reversed(names)
-        )
-
-    def keep_newest(self, newest_id: str, kept: int) -> None:
-        ids = (str(entry.path) for entry in self.list_snapshots(newest_id.rpartition("/")[0]))
-        for snapshot_id in list_outdated(ids, newest_id, kept):
-            del self.objects[snapshot_id]
-
-    def read_place(self, snapshot_id: str) -> str:
-        return self.places.get(snapshot_id, "")
-
-    def list_names(self, folder: str) -> list[str]:
-        prefix = f"{folder}/"
-        return [
-            name.removeprefix(prefix) for name in list(self.objects) if name.startswith(prefix)
-        ]
-
-    def write(self, name: str, data: bytes) -> None:
-        if self.problem:
-            raise NeedsOperator(self.problem)
-        self.objects[name] = data
-
-    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
-        for name in names:
-            if name not in self.objects:
-                raise NeedsOperator("there is no such snapshot")
-            yield name, self.objects[name][: size_bytes or None]
-
-    def remove(self, names: Iterable[str]) -> None:
-        for name in names:
-            del self.objects[name]
+    def range(self, request: RangeRequest) -> RangeResponse:
+        if self.refusal:
+            raise self.refusal
+        self.revisions.append(request.revision)
+        return RangeResponse(kvs=[KeyValue(b"k", value=self.value)])
 
 
 class FakeEngine:
@@ -225,6 +186,7 @@ class FakeEngine:
         self.neighbour = ""
         self.metrics_port = 0
         self.store = FakeStore()
+        self.live_keys, self.restored_keys = FakeKeys(), FakeKeys()
         self.bucket: Bucket | None = None
 
     def give_cluster(self, *names: str, joined: bool = True) -> Cluster:
@@ -564,6 +526,20 @@ class FakeEngine:
     def open_store(self, bucket: Bucket) -> FakeStore:
         self.bucket = bucket
         return self.store
+
+    def open_snapshot(self, path: Path) -> IO[bytes]:
+        return io.BytesIO(b"data")
+
+    def connect(
+        self, urls: Sequence[str], timeout_s: float = 0.0
+    ) -> AbstractContextManager[FakeKeys]:
+        return nullcontext(self.live_keys)
+
+    def serve_snapshot(
+        self, wanted: Wanted, storage: Path | None, source: Path
+    ) -> AbstractContextManager[FakeKeys]:
+        self.verify_snapshot(wanted, storage, source)
+        return nullcontext(self.restored_keys)
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> None:
         self.archiving = wanted

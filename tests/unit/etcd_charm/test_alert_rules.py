@@ -88,6 +88,8 @@ ARCHIVING = of_units("etcd_charm_archive_enabled", "1+0x40", "1+0x40")
 NOT_ARCHIVING = of_units("etcd_charm_archive_enabled", "0+0x40")
 SCHEDULED = of_units("etcd_charm_snapshot_schedule_enabled", "1+0x40")
 SERVING = of_units(LEADER, "1+0x40")
+DRILL_FAILED = "etcd_charm_restore_drill_failed"
+DRILL_DUE = "etcd_charm_restore_drill_due_timestamp_seconds"
 HOURS_2 = "+0x130"
 
 CASES = [
@@ -139,6 +141,10 @@ CASES = [
     ("EtcdArchiveGap", 0, 400, of_units(GAP, "60+0x400")),
     ("EtcdBackupMissing", 1, 40, of_units(RESTORABLE, "0+0x40")),
     ("EtcdBackupMissing", 0, 40, of_units(RESTORABLE, "0+0x5 1+0x35")),
+    ("EtcdRestoreDrillFailed", 1, 20, of_units(DRILL_FAILED, "0+0x5 1+0x20")),
+    ("EtcdRestoreDrillFailed", 0, 20, of_units(DRILL_FAILED, "1+0x5 0+0x20")),
+    ("EtcdRestoreDrillOverdue", 1, 30, of_units(DRILL_DUE, f"-{DAY_S}+0x40")),
+    ("EtcdRestoreDrillOverdue", 0, 30, of_units(DRILL_DUE, "0+0x40")),
     ("EtcdBackupMetricsMissing", 1, 30, [*SERVING, *ARCHIVING]),
     ("EtcdBackupMetricsMissing", 1, 30, [*SERVING, *NOT_ARCHIVING, *SCHEDULED]),
     ("EtcdBackupMetricsMissing", 1, 30, SERVING),

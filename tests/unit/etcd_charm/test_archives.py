@@ -12,25 +12,14 @@ import ops
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.backups.records import ArchiveReport
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
-from etcd_charm.cluster.interfaces.buckets import (
-    Bucket,
-    find_folder,
-    format_place,
-    is_dated,
-    list_outdated,
-)
-from etcd_charm.cluster.interfaces.histories import make_branch, name_history, parse_history
-from etcd_charm.workload.archives import service
-from etcd_charm.workload.archives.choice import Point, Present
-from etcd_charm.workload.archives.service import replay
-from etcd_charm.workload.archives.store import BEGUN, LOOKED_AT, UPLOAD_S, ArchiveStore
-from etcd_charm.workload.backups import encryption
-from etcd_charm.workload.backups.room import MEMBER_BYTES
+from etcd_charm.cluster.interfaces.buckets import TERMS
+from etcd_charm.workload.backups import archive_service as service
+from etcd_charm.workload.backups.archive_service import replay
+from etcd_charm.workload.backups.interface import Archiving
+from etcd_charm.workload.backups.room import MEMBER_BYTES, open_sparing
 from etcd_charm.workload.backups.snapshots import pack_snapshot
-from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine import charm_metrics, host, http_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
@@ -42,11 +31,23 @@ from etcdwire.changes.segments import (
     name_segment,
 )
 from etcdwire.hot import encode_key_value
+from kvbackup.archiver.report import ArchiveReport
+from kvbackup.errors import BackupError
+from kvbackup.repository.catalogue import UPLOAD_S, Present
+from kvbackup.repository.histories import make_branch, name_history, parse_history
+from kvbackup.repository.layout import BEGUN, find_folder, format_place, is_dated
+from kvbackup.repository.planning import Point
+from kvbackup.repository.repository import LOOKED_AT, Repository, find_repository
+from kvbackup.repository.restoring import Restorer
+from kvbackup.repository.retention import Retention, list_expired_snapshots
+from kvbackup.storage import encryption
+from kvbackup.storage.bucket import Bucket
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time, parse_time
+from tests.kit.memory_storage import FakeStore
 from tests.simulation.test_verified_archives import cut, draw_rows, save
 from tests.unit.etcd_charm.conftest import app_bag
-from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES, FakeStore
+from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
 from tests.unit.etcd_charm.test_operations import silence
 from tests.unit.etcd_charm.test_reconcile_hooks import change
@@ -107,7 +108,10 @@ ORDER = Archiving(Bucket("b", "a", "s"), "app", "", 10, 7, ("https://10.0.0.1:23
 def test_this_charm_and_that_of_47ef7f0_read_each_others_orders(tmp_path, monkeypatch):
     paths = Paths(charm=tmp_path, root=tmp_path)
     monkeypatch.setattr(host, "run_program", note_commands(paths, "multi-user.target")[1])
-    order, file = replace(ORDER, branch="b", cluster_id=7), paths.archive / service.ORDER
+    order, file = (
+        replace(ORDER, branch="b", cluster_id=7, window_s=9),
+        paths.archive / service.ORDER,
+    )
     service.keep(paths, "etcd/0", order)
     assert service.read_order(file) == order
     written = json.loads(file.read_text())
@@ -128,9 +132,7 @@ def test_the_archiver_gets_the_models_proxy_in_private(tmp_path, monkeypatch, ex
     file = paths.archive / service.ORDER
     assert file.stat().st_mode & 0o777 == 0o600
     assert "hush" not in paths.find_unit_file(service.SERVICE).read_text() + repr(commands)
-    hook.clear()
-    http_proxy.use_proxy(service.read_proxy(file))
-    assert http_proxy.find_proxy(ORDER.bucket.endpoint) == wanted
+    assert service.read_proxy(file) == wanted
 
 
 @pytest.mark.parametrize("last", ["daemon-reload", "enable", "restart"])
@@ -227,36 +229,36 @@ def test_the_application_says_what_archiving_lacks(bench, report, text):
 
 
 def test_the_bucket_says_what_can_be_restored(store):
-    newest, oldest = ArchiveStore(store, "app").list_restorable()
+    newest, oldest = Repository(store, "app").list_restorable()
     assert (newest.base.revision, newest.last_revision) == (20, 30)
     assert newest.chain == (Span(11, 20), Span(21, 30))
     assert (oldest.base.revision, oldest.last_revision) == (5, 30)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
-    found = ArchiveStore(store, "app").list_restorable()
+    found = Repository(store, "app").list_restorable()
     assert [(one.base.revision, one.last_revision) for one in found] == [(20, 30), (5, 10)]
 
 
 def test_changes_go_when_no_snapshot_that_is_kept_needs_them(store):
     store.objects[f"app/changes/9/{name_segment(1, 4)}"] = b"of a former cluster"
-    archive = ArchiveStore(store, "app")
-    archive.drop_outdated("1", 3)
+    archive = Repository(store, "app")
+    archive.prune_segments("1", Retention(3))
     assert set(archive.list_segments("1")) == {Span(1, 10), Span(11, 20), Span(21, 30)}
     assert not archive.list_segments("9")
-    archive.drop_outdated("1", 2)
+    archive.prune_segments("1", Retention(2))
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
-    archive.drop_outdated("1", 1)
+    archive.prune_segments("1", Retention(1))
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}, "none says where it is"
 
 
 @pytest.mark.parametrize("folder", ["saved", *(f"1{end}" for end in ENDS_OF_COPIES)])
 def test_a_folder_that_somebody_else_has_made_is_left_alone(store, folder):
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     before = archive.list_continued()
     name = f"app/changes/{folder}/{name_segment(1, 10)}"
     store.objects[name] = make_segment(1, 10)
     assert archive.begin("1")
     assert archive.list_continued() == before
-    archive.drop_outdated("1", 2)
+    archive.prune_segments("1", Retention(2))
     assert name in store.objects
 
 
@@ -271,8 +273,8 @@ def test_a_folder_that_somebody_else_has_made_is_left_alone(store, folder):
 def test_a_file_that_somebody_else_has_put_there_costs_no_snapshot_its_changes(store, name):
     store.objects[f"app/{name}"] = b""
     store.places[f"app/{name}"] = format_place(1, 20, 22)
-    archive = ArchiveStore(store, "app")
-    archive.drop_outdated("1", 3)
+    archive = Repository(store, "app")
+    archive.prune_segments("1", Retention(3))
     assert min(archive.list_segments("1")) == Span(1, 10)
 
 
@@ -288,7 +290,7 @@ def test_a_renamed_snapshot_is_as_new_as_its_revision(store, name, revision, at)
     store.places[f"app/{name}"] = format_place(1, revision, revision)
     ids = [f"app/etcd-snapshot-2026-01-02-00.00.0{number}.tar.gz" for number in (2, 1)]
     ids.insert(at, f"app/{name}")
-    assert [one.base.snapshot_id for one in ArchiveStore(store, "app").list_continued()] == ids
+    assert [one.base.snapshot_id for one in Repository(store, "app").list_continued()] == ids
 
 
 @pytest.mark.parametrize("name", RENAMED)
@@ -296,7 +298,9 @@ def test_a_renamed_snapshot_comes_before_those_of_a_former_cluster(store, name):
     store.objects[f"app/{name}"] = b""
     store.places[f"app/{name}"] = format_place(2, 1000, 1000)
     store.objects[f"app/changes/2/{name_segment(1001, 1010)}"] = make_segment(1001, 1010)
-    assert ArchiveStore(store, "app").choose(Point(0, 1005)).base.snapshot_id == f"app/{name}"
+    assert (
+        Restorer(Repository(store, "app")).choose(Point(0, 1005)).base.snapshot_id == f"app/{name}"
+    )
 
 
 @pytest.mark.parametrize("name", [*RENAMED, "etcd-snapshot-2026-01-02-00.00.00.tar.gz"])
@@ -306,7 +310,7 @@ def test_the_present_cluster_comes_first_whatever_its_names_and_revisions(store,
     store.places[f"app/{name}"] = format_place(2, 3, 3)
     store.objects[f"app/changes/2/{name_segment(4, 90)}"] = make_segment(4, 90, 2)
     present = Present("", "2", reuses_revisions=True)
-    chosen = ArchiveStore(store, "app").choose(Point(NOON + 50), present=present)
+    chosen = Restorer(Repository(store, "app")).choose(Point(NOON + 50), present=present)
     assert chosen.base.snapshot_id == f"app/{name}"
 
 
@@ -315,18 +319,23 @@ def test_a_snapshot_in_another_folder_finds_the_changes_by_its_id(store, name):
     """``restorable`` and refusals name such an id."""
     store.objects[name] = b""
     store.places[name] = format_place(1, 15, 15)
-    found = ArchiveStore(store, find_folder(name)).choose(Point(0, 20, name))
+    found = Restorer(Repository(store, find_repository(store, name))).choose(Point(0, 20, name))
     assert (found.base.snapshot_id, found.last_revision) == (name, 30)
     store.objects[f"{find_folder(name)}/changes/1/{name_segment(11, 20)}"] = make_segment(11, 20)
-    assert ArchiveStore(store, find_folder(name)).choose(Point(0, 20, name)).last_revision == 20
+    assert (
+        Restorer(Repository(store, find_repository(store, name)))
+        .choose(Point(0, 20, name))
+        .last_revision
+        == 20
+    )
 
 
 @pytest.mark.parametrize("name", RENAMED)
 def test_a_snapshot_that_is_kept_for_good_keeps_no_changes_for_good(store, name):
     store.objects[f"app/{name}"] = b""
     store.places[f"app/{name}"] = format_place(1, 5, 5)
-    archive = ArchiveStore(store, "app")
-    archive.drop_outdated("1", 2)
+    archive = Repository(store, "app")
+    archive.prune_segments("1", Retention(2))
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
 
 
@@ -336,16 +345,16 @@ def test_a_copy_takes_no_snapshot_s_changes_away(store, folder, place):
     """Not every tool copies what an object says of itself."""
     copy = f"app/{folder}/etcd-snapshot-2026-01-02-00.00.02.tar.gz"
     store.objects[copy], store.places[copy] = b"", place
-    archive = ArchiveStore(store, "app")
-    archive.drop_outdated("1", 3)
+    archive = Repository(store, "app")
+    archive.prune_segments("1", Retention(3))
     assert Span(1, 10) in archive.list_segments("1")
 
 
 @pytest.mark.parametrize("name", RENAMED)
 def test_an_upload_takes_no_snapshot_s_changes_away(store, name):
     store.objects[f"app/{name}"] = b""
-    archive = ArchiveStore(store, "app")
-    archive.drop_outdated("1", 3)
+    archive = Repository(store, "app")
+    archive.prune_segments("1", Retention(3))
     assert Span(1, 10) in archive.list_segments("1")
 
 
@@ -358,21 +367,21 @@ def test_the_name_that_a_snapshot_gets_counts_as_dated(tmp_path):
 
 def test_a_file_that_is_closed_to_the_access_key_keeps_nobody_from_restoring():
     class ClosedStore(FakeStore):
-        def read_place(self, snapshot_id):
+        def read_metadata(self, snapshot_id):
             if snapshot_id not in self.places:
-                raise NeedsOperator("it denies access")
-            return super().read_place(snapshot_id)
+                raise BackupError("it denies access")
+            return super().read_metadata(snapshot_id)
 
     store, own = ClosedStore(), "app/etcd-snapshot-2026-01-02-00.00.01.tar.gz"
     store.objects = {own: b"", "app/upload.tar.gz": b""}
     store.places[own] = format_place(1, 5, 5)
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     assert [one.base.snapshot_id for one in archive.list_continued()] == [own]
-    with pytest.raises(NeedsOperator):
+    with pytest.raises(BackupError):
         archive.list_continued(snapshot_id="app/upload.tar.gz")
     del store.places[own]
-    with pytest.raises(NeedsOperator):
-        archive.drop_outdated("1", 1)
+    with pytest.raises(BackupError):
+        archive.prune_segments("1", Retention(1))
 
 
 @pytest.mark.parametrize(
@@ -389,36 +398,39 @@ def test_retention_deletes_only_scheduled_snapshots(name):
     names = [
         f"app/scheduled/etcd-snapshot-2026-01-02-00.00.0{number}.tar.gz" for number in (2, 3, 4)
     ]
-    assert list_outdated([*names, f"app/scheduled/{name}"], names[-1], 2) == names[:1]
+    assert (
+        list_expired_snapshots([*names, f"app/scheduled/{name}"], "app", names[-1], Retention(2))
+        == names[:1]
+    )
 
 
 def test_segments_are_encrypted_like_snapshots(store, tmp_path):
     data = make_segment(31, 40)
-    archive = ArchiveStore(store, "app", KEY)
-    archive.put("1", name_segment(31, 40), data)
+    archive = Repository(store, "app", KEY)
+    archive.write_segment("1", name_segment(31, 40), data)
     (name,) = (name for name in store.objects if name.endswith(".enc"))
     assert make_segment(31, 40)[:20] not in store.objects[name]
     assert archive.read_end(archive.list_restorable()[0]).last == 40
     target = tmp_path / "fetched"
     target.mkdir()
-    archive.fetch(archive.list_restorable()[0], target, second=NOON + 35)
+    Restorer(archive).fetch(archive.list_restorable()[0], target, second=NOON + 35)
     assert (target / name_segment(31, 40)).read_bytes() == data
     for key, reason in (("", "set the option snapshot-key"), (KEY + "x", "another key")):
-        with pytest.raises(NeedsOperator, match=reason):
-            ArchiveStore(store, "app", key).read_end(archive.list_restorable()[0])
+        with pytest.raises(BackupError, match=reason):
+            Repository(store, "app", key, TERMS).read_end(archive.list_restorable()[0])
 
 
 def test_a_snapshot_with_a_new_key_needs_no_changes_with_the_former_one(store, tmp_path):
-    former, present = ArchiveStore(store, "app", KEY), ArchiveStore(store, "app", KEY + "x")
-    former.put("1", name_segment(31, 40), make_segment(31, 40))
-    present.put("1", name_segment(41, 50), make_segment(41, 50))
+    former, present = Repository(store, "app", KEY), Repository(store, "app", KEY + "x")
+    former.write_segment("1", name_segment(31, 40), make_segment(31, 40))
+    present.write_segment("1", name_segment(41, 50), make_segment(41, 50))
     name = "app/etcd-snapshot-2026-01-02-00.00.04.tar.gz.enc"
     store.objects[name] = b"".join(encryption.encrypt([b"data"], KEY + "x", bytes(16)))
     store.places[name] = format_place(1, 40, 40)
     found = present.list_restorable()
     assert [present.has_key(one) for one in found] == [True, False, False]
     assert not former.has_key(found[0])
-    present.fetch(found[0], tmp_path)
+    Restorer(present).fetch(found[0], tmp_path)
     assert list_spans(tmp_path) == [Span(41, 50)]
 
 
@@ -427,7 +439,7 @@ def test_a_snapshot_that_was_renamed_without_its_ending_needs_its_key(store):
     store.objects[name] = b"".join(encryption.encrypt([b"data"], KEY, bytes(16)))
     store.places[name] = format_place(1, 25, 25)
     for key in (KEY, KEY + "x", ""):
-        archive = ArchiveStore(store, "app", key)
+        archive = Repository(store, "app", key)
         found = archive.list_restorable()[0]
         assert (found.base.snapshot_id, archive.has_key(found)) == (name, key == KEY)
 
@@ -435,69 +447,69 @@ def test_a_snapshot_that_was_renamed_without_its_ending_needs_its_key(store):
 @pytest.mark.parametrize("key", ["", KEY])
 @pytest.mark.parametrize("left", [0, -3])
 def test_a_snapshot_needs_no_damaged_changes_that_it_has_itself(store, tmp_path, key, left):
-    archive = ArchiveStore(store, "app", key)
+    archive = Repository(store, "app", key)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
-    archive.put("1", name_segment(11, 20), make_segment(11, 20))
+    archive.write_segment("1", name_segment(11, 20), make_segment(11, 20))
     name = archive.list_segments("1")[Span(11, 20)]
     store.objects[name] = store.objects[name][:left]
-    archive.fetch(archive.list_restorable()[0], tmp_path)
+    Restorer(archive).fetch(archive.list_restorable()[0], tmp_path)
     assert list_spans(tmp_path) == [Span(21, 30)]
 
 
 def test_a_segment_that_the_snapshot_does_not_need_is_downloaded_once(store, tmp_path):
-    archive, read_all, asked = ArchiveStore(store, "app"), store.read_all, []
+    archive, read_many, asked = Repository(store, "app"), store.read_many, []
 
     def note(names):
         asked.extend(names)
-        return read_all(names)
+        return read_many(names)
 
-    store.read_all = note
-    archive.fetch(archive.list_restorable()[0], tmp_path)
+    store.read_many = note
+    Restorer(archive).fetch(archive.list_restorable()[0], tmp_path)
     assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
     assert asked == [f"app/changes/1/{name_segment(*span)}" for span in list_spans(tmp_path)]
 
 
 def test_changes_that_had_another_key_for_a_while_are_not_restorable(store):
     """So it is after a snapshot with an older key was verified."""
-    archive = ArchiveStore(store, "app", KEY)
+    archive = Repository(store, "app", KEY)
     for first, key in ((31, KEY), (41, KEY + "x"), (51, KEY)):
         span = (first, first + 9)
-        ArchiveStore(store, "app", key).put("1", name_segment(*span), make_segment(*span))
+        Repository(store, "app", key).write_segment("1", name_segment(*span), make_segment(*span))
         assert archive.has_key(archive.list_restorable()[0]) == (first == 31)
 
 
 def test_questions_about_what_was_listed_list_nothing_again(store, monkeypatch):
     """A folder has thousands of segments, and there is a question for each snapshot."""
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     found = archive.list_restorable()[0]
-    monkeypatch.setattr(store, "list_names", pytest.fail)
+    monkeypatch.setattr(store, "list_objects", pytest.fail)
     assert archive.has_key(found)
-    assert archive.has_changes_of(found, NOON + 22)
+    assert Restorer(archive).has_changes_of(found, NOON + 22)
     assert archive.read_end(found).last == 30
 
 
 def test_many_segments_become_one_and_then_go(store, tmp_path):
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     paths = []
     for first in (31, 41, 51):
         paths.append(tmp_path / name_segment(first, first + 9))
         paths[-1].write_bytes(make_segment(first, first + 9))
-        archive.put("1", paths[-1].name, paths[-1].read_bytes())
-    archive.put_joined("1", paths[:2])
+        archive.write_segment("1", paths[-1].name, paths[-1].read_bytes())
+    archive.write_joined("1", paths[:2])
     assert {Span(31, 40), Span(31, 50), Span(51, 60)} <= archive.list_segments("1").keys()
     joined = decode_segment(store.objects[f"app/changes/1/{name_segment(31, 50)}"])
     assert [revision_of(row) for row in joined.rows()] == list(range(31, 51))
     assert len(joined.moments) == 20
-    archive.put_joined("1", paths[2:])
+    archive.write_joined("1", paths[2:])
     assert Span(31, 40) not in archive.list_segments("1")
     assert archive.list_restorable()[0].chain[-2:] == (Span(31, 50), Span(51, 60))
     with pytest.raises(SegmentError, match="begins at revision 51, not at 41"):
-        archive.put_joined("1", [paths[0], paths[2]])
+        archive.write_joined("1", [paths[0], paths[2]])
 
 
 def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_path):
     """Before the first one is read, and before the third one."""
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     found = archive.list_restorable()[-1]
 
     def join(first: int, last: int) -> None:
@@ -507,20 +519,20 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
                 del store.objects[f"app/changes/1/{name_segment(*name)}"]
 
     join(1, 20)
-    reading = store.read_all
+    reading = store.read_many
 
     def read_beside_an_archiver(*asked):
         for one in reading(*asked):
             yield one
             join(11, 40)
 
-    store.read_all = read_beside_an_archiver
-    archive.fetch(found, tmp_path, revision=35)
+    store.read_many = read_beside_an_archiver
+    Restorer(archive).fetch(found, tmp_path, revision=35)
     assert list_spans(tmp_path) == [Span(1, 20), Span(11, 40)]
-    store.read_all = reading
+    store.read_many = reading
     store.objects[f"app/changes/1/{name_segment(11, 40)}"] = b"damaged"
-    with pytest.raises(NeedsOperator, match="is no segment of changes"):
-        archive.fetch(found, tmp_path)
+    with pytest.raises(BackupError, match="is no segment of changes"):
+        Restorer(archive).fetch(found, tmp_path)
 
 
 def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
@@ -541,9 +553,9 @@ def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
     usage.free += 1 << 20
     assert replay(paths, source, changes, [])[0].stat().st_size == 2 << 20
     usage.free = MEMBER_BYTES
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     with pytest.raises(NeedsOperator, match="have to stay"):
-        archive.fetch(archive.list_restorable()[0], changes)
+        Restorer(archive, open_sparing).fetch(archive.list_restorable()[0], changes)
 
 
 @pytest.mark.parametrize("first", [5, 6])
@@ -575,11 +587,11 @@ def test_a_snapshot_is_not_the_state_of_the_second_in_which_it_was_taken(store, 
     """The archive lacks its last change, and so the time of that."""
     store.made["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_time(NOON + 15)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     found = archive.list_restorable()[0]
-    with pytest.raises(NeedsOperator, match="the archive does not know"):
-        archive.fetch_until(found, Point(NOON + 15), tmp_path)
-    assert archive.fetch_until(found, Point(NOON + 16), tmp_path) == 20
+    with pytest.raises(BackupError, match="the archive does not know"):
+        Restorer(archive).fetch_until(found, Point(NOON + 15), tmp_path)
+    assert Restorer(archive).fetch_until(found, Point(NOON + 16), tmp_path) == 20
 
 
 def test_a_bucket_whose_clock_is_behind_makes_no_snapshot_older(store, tmp_path):
@@ -588,12 +600,12 @@ def test_a_bucket_whose_clock_is_behind_makes_no_snapshot_older(store, tmp_path)
     store.objects[name], store.places[name] = b"", format_place(1, 20, 20)
     store.made[name] = format_time(NOON - 60)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     found = archive.list_restorable()[0]
     for second in (15, 20):
-        with pytest.raises(NeedsOperator, match="the archive does not know"):
-            archive.fetch_until(found, Point(NOON + second), tmp_path)
-    assert archive.fetch_until(found, Point(NOON + 21), tmp_path) == 20
+        with pytest.raises(BackupError, match="the archive does not know"):
+            Restorer(archive).fetch_until(found, Point(NOON + second), tmp_path)
+    assert Restorer(archive).fetch_until(found, Point(NOON + 21), tmp_path) == 20
 
 
 def set_aside(store: FakeStore) -> None:
@@ -604,69 +616,69 @@ def set_aside(store: FakeStore) -> None:
 
 
 def rebuild(store: FakeStore, shared: int, *spans: tuple[int, int]) -> str:
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     history = name_history(1, make_branch("", NOON + 60, shared))
     assert archive.begin(history)
     for span in spans:
-        archive.put(history, name_segment(*span), make_segment(*span))
+        archive.write_segment(history, name_segment(*span), make_segment(*span))
     return history
 
 
 def test_a_branch_keeps_its_changes_when_a_former_leader_joins_them_with_lost_ones(
     store, tmp_path
 ):
-    archive, history = ArchiveStore(store, "app"), rebuild(store, 20, (21, 25))
-    store.remove([f"app/changes/1/{name}" for name in store.list_names("app/changes/1")])
-    archive.put("1", name_segment(1, 30), make_segment(1, 30))
+    archive, history = Repository(store, "app"), rebuild(store, 20, (21, 25))
+    store.delete([f"app/changes/1/{name}" for name in store.list_names("app/changes/1")])
+    archive.write_segment("1", name_segment(1, 30), make_segment(1, 30))
     found = archive.list_restorable()[-1]
     assert (found.history, found.base.revision, found.last_revision) == (history, 5, 25)
-    archive.fetch(found, tmp_path)
+    Restorer(archive).fetch(found, tmp_path)
     assert (tmp_path / name_segment(1, 20)).read_bytes() == make_segment(1, 20)
     assert list_spans(tmp_path) == [Span(1, 20), Span(21, 25)]
     assert [revision_of(row) for row in archive.read_newest(history, 20)] == [20]
 
 
 def test_a_former_history_goes_with_its_snapshots(store):
-    archive, history = ArchiveStore(store, "app"), rebuild(store, 15, (11, 26), (27, 80))
+    archive, history = Repository(store, "app"), rebuild(store, 15, (11, 26), (27, 80))
     assert not archive.begin("1")
     name = "app/etcd-snapshot-2026-01-02-00.00.04.tar.gz"
     store.objects[name], store.places[name] = b"", f"{history}/30/30"
-    archive.drop_outdated(history, 4)
+    archive.prune_segments(history, Retention(4))
     assert set(archive.list_segments(history)) == {(1, 10), (11, 15), (11, 26), (27, 80)}
-    archive.drop_outdated(history, 3)
+    archive.prune_segments(history, Retention(3))
     assert set(archive.list_segments("1")) == {Span(11, 20), Span(21, 30)}
-    archive.drop_outdated(history, 2)
+    archive.prune_segments(history, Retention(2))
     assert store.list_names("app/changes") == [
-        f"{history}/{BEGUN}",
         f"{history}/{name_segment(27, 80)}",
+        f"{history}/{BEGUN}",
     ]
 
 
 def test_an_archive_that_an_earlier_charm_has_set_aside_keeps_its_snapshots(store, tmp_path):
     """The snapshot of revision 20 has writes that the cluster has lost."""
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     set_aside(store)
     for span in ((2, 4), (21, 40)):
-        archive.put("1", name_segment(*span), make_segment(*span))
-    archive.drop_outdated("1", 3)
+        archive.write_segment("1", name_segment(*span), make_segment(*span))
+    archive.prune_segments("1", Retention(3))
     assert set(archive.list_segments("1")) == {Span(2, 4), Span(21, 40)}
     found = archive.list_restorable()
     assert [(one.base.revision, one.last_revision) for one in found] == [(20, 30), (5, 30)]
-    archive.fetch(found[0], tmp_path)
+    Restorer(archive).fetch(found[0], tmp_path)
     assert list_spans(tmp_path) == [Span(11, 20), Span(21, 30)]
     store.made["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_time(NOON + 61)
     assert archive.list_restorable()[0].last_revision == 40
 
 
 def test_an_archive_that_was_set_aside_is_kept_in_a_copied_bucket(store):
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app")
     set_aside(store)
     objects = set(store.objects)
     for later_s in (1, UPLOAD_S, UPLOAD_S + 1):
         store.made = dict.fromkeys(store.objects, format_time(NOON + 60 + later_s))
-        archive.drop_outdated("1", 3)
+        archive.prune_segments("1", Retention(3))
         assert set(store.objects) == objects
-    found = archive.choose(Point(NOON + 25))
+    found = Restorer(archive).choose(Point(NOON + 25))
     assert (found.base.revision, found.last_revision) == (20, 30)
 
 
@@ -729,7 +741,7 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
     b, state = related(bench)
     set_aside(store)
     b.engine.store = place_in(state, store)
-    with pytest.raises(testing.ActionFailed, match=r"before a rebuild.*add id=.*00.00.01"):
+    with pytest.raises(testing.ActionFailed, match=r"before a rebuild.*use id=.*00.00.01"):
         act(b, state, "restore", revision=12)
     listed = act(b, state, "list-snapshots")["restorable"]
     snapshot_id = listed.partition("needs id=")[2].split()[0]
@@ -773,7 +785,7 @@ def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, s
     b.engine.store = place_in(state, store)
 
     def refuse(*_):
-        raise NeedsOperator("name that revision to go there")
+        raise BackupError("name that revision to go there")
 
     b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match=r"name that revision.* (keep|with) time="):
@@ -787,7 +799,7 @@ def test_who_is_offered_the_end_of_a_former_cluster_is_told_so(bench, store, clu
     state.get_relations("cluster")[0].local_app_data["cluster-id"] = cluster
 
     def refuse(*_):
-        raise NeedsOperator("name that revision to go there")
+        raise BackupError("name that revision to go there")
 
     b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match="name that revision") as refusal:
@@ -801,7 +813,7 @@ def test_a_time_in_a_branch_that_the_bucket_never_knew_names_no_other_history(be
     branch = ""
     for second in (40, 50, 60):
         branch = make_branch(branch, NOON + second, 10)
-    ArchiveStore(store, "app").begin(name_history(1, branch))
+    Repository(store, "app").begin(name_history(1, branch))
     b.engine.store = place_in(state, store)
     named = {"id": min(b.engine.store.places)}
     for second, words in ((45, {}), (55, {}), (55, named)):
@@ -816,7 +828,7 @@ def test_a_former_history_has_no_changes_from_after_its_end(bench, store, spans)
     b, state = related(bench)
     rebuild(store, 30, (31, 70))
     for span in spans:
-        ArchiveStore(store, "app").put("1", name_segment(*span), make_segment(*span))
+        Repository(store, "app").write_segment("1", name_segment(*span), make_segment(*span))
     b.engine.store = place_in(state, store)
     act(b, state, "restore", revision=65, time=format_time(NOON + 50))
     assert b.engine.replayed[0][-1] == name_segment(31, 60), "the replay says where that ends"
@@ -867,7 +879,7 @@ def test_what_a_former_key_opens_is_listed_with_it(bench, store):
     b, state = related(bench)
     for first, key in ((31, KEY), (41, "")):
         span = (first, first + 9)
-        ArchiveStore(store, "app", key).put("1", name_segment(*span), make_segment(*span))
+        Repository(store, "app", key).write_segment("1", name_segment(*span), make_segment(*span))
     b.engine.store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"] == (
         f"2026-01-02 (revision 5) to {format_time(NOON + 30)} (revision 30), "
@@ -878,7 +890,7 @@ def test_what_a_former_key_opens_is_listed_with_it(bench, store):
 def test_a_key_that_came_back_is_listed_with_both_its_times(bench, store):
     b, state = related(bench)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
-    ArchiveStore(store, "app", KEY).put("1", name_segment(11, 20), make_segment(11, 20))
+    Repository(store, "app", KEY).write_segment("1", name_segment(11, 20), make_segment(11, 20))
     b.engine.store = place_in(state, store)
     later, earlier = act(b, state, "list-snapshots")["restorable"].splitlines()
     assert later == f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)"
@@ -891,14 +903,14 @@ def test_an_unreadable_segment_hides_no_later_snapshot(bench, store, monkeypatch
     name = f"app/changes/1/{name_segment(11, 20)}"
     store.objects[f"{name}.enc"] = store.objects.pop(name)
     b.engine.store = place_in(state, store)
-    read_all = b.engine.store.read_all
+    read_many = b.engine.store.read_many
 
     def refuse(names, *size_bytes):
         if any(one.endswith(".enc") for one in names):
-            raise NeedsOperator("InvalidRange")
-        return read_all(names, *size_bytes)
+            raise BackupError("InvalidRange")
+        return read_many(names, *size_bytes)
 
-    monkeypatch.setattr(b.engine.store, "read_all", refuse)
+    monkeypatch.setattr(b.engine.store, "read_many", refuse)
     assert act(b, state, "list-snapshots")["restorable"].splitlines() == [
         f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)",
         "not known: from 2026-01-02 on: InvalidRange",
@@ -948,7 +960,7 @@ def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):
     b, state = related(bench)
     for span in ((1, 10), (21, 30)):
         data = store.objects.pop(f"app/changes/1/{name_segment(*span)}")
-        ArchiveStore(store, "app", KEY).put("1", name_segment(*span), data)
+        Repository(store, "app", KEY).write_segment("1", name_segment(*span), data)
     b.engine.store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"].startswith("not with this snapshot-key")
 
@@ -1044,7 +1056,7 @@ def test_a_refusal_names_no_scratch_folder(bench, store):
     b.engine.store = place_in(state, store)
 
     def refuse(_archive, changes, _arguments):
-        raise NeedsOperator(f"revision 99: {changes} ends there")
+        raise BackupError(f"revision 99: {changes} ends there")
 
     b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match="revision 99: the archive ends there"):
@@ -1090,18 +1102,20 @@ def test_other_segments_stand_in_for_a_damaged_one(store, tmp_path):
     for span in ((11, 14), (15, 20)):
         store.objects[f"app/changes/1/{name_segment(*span)}"] = make_segment(*span)
     store.objects[f"app/changes/1/{name_segment(11, 20)}"] = make_segment(11, 20)[:-1]
-    archive = ArchiveStore(store, "app")
-    archive.fetch(archive.choose(Point(revision=19)), tmp_path, revision=19)
+    archive = Repository(store, "app")
+    Restorer(archive).fetch(Restorer(archive).choose(Point(revision=19)), tmp_path, revision=19)
     assert list_spans(tmp_path) == [(1, 10), (11, 14), (15, 20)]
 
 
 def test_a_refusal_suggests_no_revision_that_is_refused_as_well(store, tmp_path):
     store.objects[f"app/changes/1/{name_segment(21, 30)}"] = b""
-    archive = ArchiveStore(store, "app")
+    archive = Repository(store, "app", terms=TERMS)
     with pytest.raises(
-        NeedsOperator, match=r"; id=app/etcd-snapshot-2026-01-02-00.00.02.tar.gz alone restores"
+        BackupError, match=r"; id=app/etcd-snapshot-2026-01-02-00.00.02.tar.gz alone restores"
     ):
-        archive.fetch(archive.choose(Point(revision=25)), tmp_path, revision=25)
+        Restorer(archive).fetch(
+            Restorer(archive).choose(Point(revision=25)), tmp_path, revision=25
+        )
 
 
 @pytest.mark.parametrize("now_s", [0, 2026, 946_684_800, NOON])

@@ -8,15 +8,17 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.backups.jobs import Job, decide_snapshot, record_snapshot
-from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary, SnapshotRecord
-from etcd_charm.cluster.interfaces.buckets import format_place
+from etcd_charm.cluster.backups.records import BackupSummary, SnapshotRecord
 from etcd_charm.reconcile.relations import bags
-from etcd_charm.workload.archives.store import ArchiveStore
 from etcd_charm.workload.backups import schedule
 from etcd_charm.workload.machine import charm_metrics, host
 from etcdwire.changes.segments import name_segment
+from kvbackup.archiver.report import ArchiveReport
+from kvbackup.repository.layout import format_place
+from kvbackup.repository.repository import Repository
+from kvbackup.repository.retention import Retention, parse_window
+from tests.kit.memory_storage import FakeStore
 from tests.unit.etcd_charm.conftest import app_bag
-from tests.unit.etcd_charm.fake_engine import FakeStore
 from tests.unit.etcd_charm.test_buckets import name_own_folder, related
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_schedule import fire
@@ -58,7 +60,8 @@ def test_a_bucket_brings_a_daily_schedule(bench, option, calendar):
     b, state = related(bench)
     state = b.wake(change(state, config={"snapshot-schedule": option}))
     assert isinstance(state.app_status, testing.ActiveStatus)
-    assert b.engine.backup_summary == BackupSummary(None, calendar, is_archiving=True)
+    summary = b.engine.backup_summary
+    assert (summary.calendar, summary.is_archiving) == (calendar, True)
     b.wake(change(state, relations=set(state.get_relations("cluster")), config={}))
     assert b.engine.backup_summary == BackupSummary()
 
@@ -149,8 +152,8 @@ def test_changes_are_kept_for_the_same_snapshots_as_without_automatic_ones(kinds
         store.objects[f"app/{name(kind, day)}"] = b""
         store.places[f"app/{name(kind, day)}"] = format_place(1, 10 * day, 10 * day)
         store.objects[f"app/changes/1/{name_segment(10 * day, 10 * day + 9)}"] = b""
-    archive = ArchiveStore(store, "app")
-    archive.drop_outdated("1", 2)
+    archive = Repository(store, "app")
+    archive.prune_segments("1", Retention(2))
     assert min(archive.list_segments("1")).first == 10 * first_day
 
 
@@ -169,3 +172,16 @@ def test_the_archiver_shows_a_gap_and_a_missing_base(paths):
     lines = set(paths.archive_metrics.read_text().splitlines())
     assert {f"{charm_metrics.ARCHIVE_GAP} 7", f"{charm_metrics.ARCHIVE_RESTORABLE} 0"} <= lines
     assert charm_metrics.read_archive(paths) == 9
+
+
+@pytest.mark.parametrize(("window", "left"), [("", 1), ("8w", 2), ("400d", 4)])
+def test_a_recovery_window_keeps_more_than_the_count(bench, window, left):
+    """The snapshots are a year older than the new one. The last before a window stays."""
+    b, state = related(bench)
+    options = {"snapshot-schedule": "hourly", "snapshot-retention": 1, "recovery-window": window}
+    state = change(state, config=options)
+    names = [name("scheduled", day) for day in (1, 10, 20)]
+    b.engine.store.objects = {f"{name_own_folder(state)}/{one}": b"" for one in names}
+    fire(b, state)
+    assert len(b.engine.store.objects) == left
+    assert b.engine.archiving.window_s == parse_window(window)

@@ -11,9 +11,11 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import Bucket, decode_bucket
+from etcd_charm.cluster.interfaces.buckets import decode_bucket
 from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.http_proxy import find_proxy
+from kvbackup.storage import encryption
+from kvbackup.storage.bucket import Bucket
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_schedule import fire
@@ -24,6 +26,18 @@ PHRASE = "a phrase of some length"
 CACHED = ("Cache-Control", "max-age=9,min-fresh=9")
 ENCRYPTED = ("X-Amz-Server-Side-Encryption", "AES256")
 PEM = "-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
+
+
+@pytest.fixture(autouse=True)
+def _quick(monkeypatch):
+    monkeypatch.setattr(encryption, "SCRYPT_N", 2)
+
+
+def find_key(data):
+    """Return the key that a snapshot of the fake engine is stored with."""
+    if data == b"data":
+        return ""
+    return next(key for key in (PHRASE, PHRASE * 2) if not encryption.has_another_key(data, key))
 
 
 def related(bench, bag=None, secrets=()):
@@ -217,7 +231,7 @@ def test_a_disk_without_room_for_a_snapshot_is_said(bench, monkeypatch):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     b, state = related(bench)
-    monkeypatch.setattr(b.engine.store, "get", fill)
+    monkeypatch.setattr(b.engine.store, "read", fill)
     with pytest.raises(testing.ActionFailed, match=r"no room for a at .*: No space left"):
         act(b, state, "restore", id="a")
 
@@ -325,20 +339,21 @@ def test_with_the_option_the_bucket_gets_snapshots_encrypted(bench):
     state = with_key(state, {"key": f"{PHRASE}\n"})
     act(b, state, "snapshot")
     fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
-    assert b.engine.store.keys == ["", PHRASE, PHRASE]
+    assert list(map(find_key, b.engine.store.objects.values())) == ["", PHRASE, PHRASE]
 
 
 @pytest.mark.parametrize("is_scheduled", [False, True])
 def test_the_archiver_has_the_key_of_a_snapshot_that_comes_before_the_hook(bench, is_scheduled):
     b, plain = related(bench)
-    save, keys = b.engine.save_snapshot, []
+    save, keys, used = b.engine.save_snapshot, [], []
     b.engine.save_snapshot = lambda *given: keys.append(b.engine.archiving.key) or save(*given)
     for state in (with_key(plain, {"key": PHRASE}), with_key(plain, {"key": PHRASE * 2}), plain):
         if is_scheduled:
             fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
         else:
             act(b, state, "snapshot")
-    assert keys == b.engine.store.keys == [PHRASE, PHRASE * 2, ""]
+        used.append(find_key(b.engine.store.objects.popitem()[1]))
+    assert keys == used == [PHRASE, PHRASE * 2, ""]
 
 
 @pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "full"), ProgramFailed("timed out")])
@@ -353,7 +368,9 @@ def test_an_archiver_that_takes_no_order_prevents_no_snapshot(bench, error):
 
 def test_a_fresh_application_with_the_key_restores_what_is_encrypted(bench):
     b, state = related(bench)
-    b.engine.store.objects = dict.fromkeys(("x/a.tar.gz.enc", "x/b.tar.gz"), b"data")
+    sealed = b"".join(encryption.encrypt([b"data"], PHRASE, bytes(16)))
+    b.engine.store.objects = dict.fromkeys(("x/a.tar.gz.enc", "x/renamed.tar.gz"), sealed)
+    b.engine.store.objects["x/b.tar.gz"] = b"data"
     for action in ("verify-snapshot", "restore"):
         with pytest.raises(testing.ActionFailed, match=r"enc is encrypted: .* snapshot-key"):
             act(b, state, action, id="x/a.tar.gz.enc")
@@ -363,7 +380,7 @@ def test_a_fresh_application_with_the_key_restores_what_is_encrypted(bench):
     act(b, state, "restore", id="x/a.tar.gz.enc")
     assert b.engine.restored[-1].source.read_bytes() == b"data"
     act(b, with_key(state, {"key": "tiny"}), "verify-snapshot", id="x/b.tar.gz")
-    assert b.engine.store.keys == [PHRASE, PHRASE, ""], "a renamed one may need the key"
+    assert "output" in act(b, state, "verify-snapshot", id="x/renamed.tar.gz")
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ ROOT = Path(__file__).resolve().parents[3]
 TEARDOWN = {"stop", "data_storage_detaching", "cluster_relation_broken", "remove"}
 ALWAYS = {"fresh", "leader of three", "quorum lost"}
 """The other states are for `test-long`."""
-CUSTOM = {"cluster_wake", "scheduled_snapshot", "triggered_snapshot"}
+CUSTOM = {"cluster_wake", "scheduled_snapshot", "triggered_snapshot", "weekly_drill"}
 COLLECTED = {"collect_unit_status", "collect_app_status"}
 """Emitted by the framework at the end of each hook, so every cell of the matrix has them."""
 PEERS = {

@@ -12,7 +12,7 @@ import pytest
 import yaml
 from ops import testing
 
-from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary, SnapshotRecord
+from etcd_charm.cluster.backups.records import BackupSummary, SnapshotRecord
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import UnitName
 from etcd_charm.cluster.settings import Settings
@@ -22,6 +22,7 @@ from etcd_charm.workload.engines import config_files
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.moves import FormerListeners
+from kvbackup.archiver.report import ArchiveReport
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_workload_files import (
     Path,

@@ -6,11 +6,11 @@ import shutil
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.interfaces.buckets import format_place
-from etcd_charm.cluster.interfaces.histories import make_branch, name_history
-from etcd_charm.workload.archives.store import ArchiveStore
 from etcdwire.changes.segments import SegmentBuilder, name_segment
 from etcdwire.hot import encode_key_value
+from kvbackup.repository.histories import make_branch, name_history
+from kvbackup.repository.layout import format_place
+from kvbackup.repository.repository import Repository
 from kvclient.archive.times import format_time
 from tests.unit.etcd_charm.test_archives import NOON
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
@@ -41,7 +41,7 @@ class Story:
         row = encode_key_value(b"k", 2, revision, revision - 1, b"v", 0)
         builder.add([(revision << 21, row)], NOON + second, is_late=is_late)
         name = name_segment(revision, revision)
-        ArchiveStore(self.store, self.folder).put(history, name, builder.finish({}))
+        Repository(self.store, self.folder).write_segment(history, name, builder.finish({}))
 
     def rebuild(self, shared: int, second: int) -> str:
         self.bag["branch"] = make_branch("", NOON + second, shared)

@@ -13,6 +13,7 @@ from etcd_charm.cluster.ages import format_age
 from etcd_charm.cluster.backups.jobs import AGAIN_S, LATE_S, Job
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.backups import schedule, snapshots
+from etcd_charm.workload.engines.interface import Fingerprint
 from etcd_charm.workload.machine import host
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import FakeEngine
@@ -222,3 +223,8 @@ def test_what_is_no_folder_is_not_listed_as_an_empty_one(tmp_path):
         snapshots.list_with_scheduled(file)
     with pytest.raises(NeedsOperator, match="there is no folder"):
         snapshots.list_with_scheduled(tmp_path / "not-mounted")
+
+
+def test_a_snapshot_that_could_not_be_compared_is_not_called_verified(bench):
+    _, state = scheduled(bench, hash_data=lambda *_: Fingerprint(6, 4))
+    assert re.search(r"[;,] snapshot \d+ s ago, not compared", state.app_status.message)

@@ -10,9 +10,9 @@ import pytest
 
 from etcdwire.changes.segments import Moment, SegmentBuilder, name_segment
 from etcdwire.hot import encode_tombstone
+from kvbackup.revert.noted_times import MemberTimes, RepeatedTimeError, find_agreed, find_archived
 from kvclient.archive import ArchiveError
 from kvclient.archive.folder import History
-from raftkvctl.past.noted_times import MemberTimes, RepeatedTimeError, find_agreed, find_archived
 
 NOON = 1_800_000_000
 

@@ -5,12 +5,12 @@ import pytest
 from etcdwire import messages as m
 from etcdwire.errors import NO_SPACE
 from etcdwire.protobuf import encode
+from kvbackup.revert.live_history import read_rows
 from kvclient import RequestError
 from kvclient.archive import ArchiveError
 from kvclient.archive.collector import Collector
 from kvclient.archive.following import _CheckedCursor
 from kvclient.archive.proxies import has_namespace
-from raftkvctl.past.live_history import read_rows
 
 
 class FullBehindProxy:

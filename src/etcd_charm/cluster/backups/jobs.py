@@ -29,6 +29,7 @@ class Job(enum.Enum):
 
     SCHEDULED_SNAPSHOT = "scheduled_snapshot"
     TRIGGERED_SNAPSHOT = "triggered_snapshot"
+    RESTORE_DRILL = "weekly_drill"
 
 
 def choose_schedule(settings: Settings, *, has_bucket: bool) -> Settings:

@@ -1,5 +1,8 @@
 """What the charm knows about its backups."""
 
+import enum
+from dataclasses import field
+
 from etcdwire.data_classes import frozen
 
 
@@ -17,23 +20,41 @@ class SnapshotRecord:
     """When the job ended, after its upload."""
     triggered_s: tuple[int, ...] = ()
     """When recent triggered snapshots ended, good or not."""
+    is_compared: bool = True
+    """False if the live member could not give the snapshot's revision: it had compacted it."""
+
+
+class DrillResult(enum.Enum):
+    """How a restore drill ended."""
+
+    NONE = "none"
+    PASSED = "passed"
+    INCONCLUSIVE = "inconclusive"
+    """A member started on the backup, but its keys could not be compared."""
+    FAILED = "failed"
 
 
 @frozen
-class ArchiveReport:
-    """The state of the archiver."""
+class DrillOutcome:
+    """One restore drill."""
 
-    since_s: int = 0
-    """Since when changes do not get into the bucket; 0 if they do."""
-    problem: str = ""
-    lacks_snapshot: bool = False
-    """Whether the bucket has no snapshot that the changes continue."""
-    ended_branch: str | None = None
-    """One that the cluster has left: no changes are taken until there is another."""
-    requested_s: int = 0
-    """When the archiver last checked the bucket, if it needs a new snapshot; otherwise 0."""
-    gap_s: int = 0
-    """When the archiver last found that changes are missing; 0 for never."""
+    result: DrillResult = DrillResult.NONE
+    detail: str = ""
+    restore_s: int = 0
+    """From the start of the download until the temporary member served."""
+
+
+@frozen
+class DrillRecord:
+    """The last restore drill, and the next one."""
+
+    next_s: int
+    pass_due_s: int
+    """When a drill has to pass next."""
+    taken_s: int = 0
+    outcome: DrillOutcome = field(default_factory=DrillOutcome)
+    restore_s: int = 0
+    """Of the last drill that passed."""
 
 
 @frozen
@@ -44,3 +65,4 @@ class BackupSummary:
     calendar: str = ""
     is_archiving: bool = False
     """Whether the Juju leader should archive changes."""
+    drill: DrillRecord | None = None

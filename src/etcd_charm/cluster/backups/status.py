@@ -5,6 +5,7 @@ from typing import Final
 
 from etcd_charm.cluster.ages import format_age
 from etcd_charm.cluster.backups.jobs import needs_base
+from etcd_charm.cluster.backups.records import DrillRecord, DrillResult
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
 from etcd_charm.cluster.facts import Facts
 
@@ -13,7 +14,7 @@ PATIENCE_S: Final = 120
 
 
 def list_backup_conditions(facts: Facts) -> Iterator[Condition]:
-    """Give the conditions of the bucket, the archive and the last snapshot."""
+    """Give the conditions of the bucket, the archive, the last snapshot and the last drill."""
     if facts.snapshot_key_problem:
         yield Code.BACKUP_FAILING.report(facts.snapshot_key_problem)
     if facts.bucket_problem:
@@ -22,6 +23,21 @@ def list_backup_conditions(facts: Facts) -> Iterator[Condition]:
         yield Code.BACKUP.report(facts.bucket_awaited)
     yield from _list_archive(facts)
     yield from _list_snapshot(facts)
+    if facts.drill is not None and facts.drill.taken_s:
+        is_failed = facts.drill.outcome.result is DrillResult.FAILED
+        code = Code.DRILL_FAILED if is_failed else Code.BACKUP
+        yield code.report(f"restore drill {describe_drill(facts.drill, facts.now_s)}")
+
+
+def describe_drill(record: DrillRecord, now_s: int) -> str:
+    """Return how the last drill went, as the rest of a sentence."""
+    outcome = record.outcome
+    if outcome.result is DrillResult.NONE:
+        return "has not run yet"
+    text = f"{outcome.result.value} {format_age(now_s - record.taken_s)} ago"
+    if outcome.result is DrillResult.PASSED:
+        return f"{text}: a restore takes {format_age(outcome.restore_s)}"
+    return f"{text}: {outcome.detail}"
 
 
 def _list_archive(facts: Facts) -> Iterator[Condition]:
@@ -43,7 +59,10 @@ def _list_snapshot(facts: Facts) -> Iterator[Condition]:
         if has_schedule or needs_base(facts):
             yield Code.BACKUP_FAILING.report(f"scheduled snapshot failed: {record.problem}")
     elif has_schedule:
-        text = f"verified snapshot {format_age(facts.now_s - record.taken_s)} ago"
+        text = f"snapshot {format_age(facts.now_s - record.taken_s)} ago"
+        text = (
+            f"verified {text}" if record.is_compared else f"{text}, not compared with the cluster"
+        )
         if record.unit not in facts.units_alive:
             text += f" on {record.unit}, which was removed: another one follows"
         yield Code.BACKUP.report(text)

@@ -1,108 +1,126 @@
-"""Restoring to a point in time, from archived changes."""
+"""The application's repository in the bucket, as actions read it."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final, NamedTuple
 
 import ops
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import find_folder
+from etcd_charm.cluster.interfaces.buckets import TERMS
+from etcd_charm.cluster.settings import load_settings
 from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
 from etcd_charm.reconcile.relations.branches import read_present
-from etcd_charm.workload.archives.choice import UNKNOWN, Point, Present, Restorable
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import Workload
-from kvclient.archive.times import format_time, parse_time
+from kvbackup.errors import BackupError
+from kvbackup.progress import Meter
+from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
+from kvbackup.repository.layout import find_folder
+from kvbackup.repository.planning import Point
+from kvbackup.repository.ranges import describe_ranges
+from kvbackup.repository.repository import Repository, find_repository
+from kvbackup.repository.restoring import Restorer
+from kvbackup.repository.retention import Retention
+from kvclient.archive.times import parse_time
 
-if TYPE_CHECKING:
-    from etcd_charm.workload.archives.store import ArchiveStore
-
+PROGRESS_S: Final = 10.0
+"""Between two lines of progress. Each one is a call to the controller."""
 KEEP_TIME: Final = "another history may have the same revisions, so keep time= beside revision="
 BEFORE_RESTORE: Final = (
     "these changes are from before a restore, and those after it need a snapshot from after it"
 )
-GAP: Final = "not by time: after {} and up to {}, because of a rebuild"
 UNCHECKED: Final = (
     "whether {} and the changes after it are of the same history could not be checked: that matters "
     "only if the cluster lost changes after this snapshot"
 )
 
 
-class Past:
-    """What the archive of this application allows to restore."""
+class Fetched(NamedTuple):
+    """A snapshot in a temporary folder."""
 
-    def __init__(self, charm: ops.CharmBase, workload: Workload) -> None:
+    snapshot: Path
+    revision: int = 0
+    """0 if no changes were replayed."""
+    warning: str = ""
+
+
+class Past:
+    """What the bucket allows to restore. ``say`` gets the progress of transfers."""
+
+    def __init__(
+        self, charm: ops.CharmBase, workload: Workload, say: Callable[[str], None] = lambda _: None
+    ) -> None:
         self._charm = charm
         self._workload = workload
+        self._say = say
 
     @property
-    def _kept(self) -> int:
-        return int(self._charm.config["snapshot-retention"])
+    def _retention(self) -> Retention:
+        return load_settings(self._charm.config)[0].retention
 
-    def _open(self, snapshot_id: str = "") -> "ArchiveStore | None":
-        """Return the archive of this application, or of the one that has taken a snapshot."""
-        from etcd_charm.workload.archives.store import ArchiveStore  # noqa: PLC0415 - takes a while
-
+    def open(self, snapshot_id: str = "", *, reads_key: bool = True) -> Repository | None:
+        """Return this application's repository, or the one that has a snapshot; none without a bucket."""
         bucket = read_bucket(self._charm.model)
         if bucket is None:
             return None
-        folder = find_folder(snapshot_id) or choose_folder(self._charm)
-        key = read_snapshot_key(self._charm)
-        return ArchiveStore(self._workload.open_store(bucket), folder, key)
+        storage = self._workload.open_store(bucket)
+        folder = find_repository(storage, snapshot_id) or choose_folder(self._charm)
+        key = read_snapshot_key(self._charm) if reads_key else ""
+        return Repository(storage, folder, key, TERMS, Meter(self._say, PROGRESS_S))
 
     def describe(self) -> dict[str, str]:
         """Return from where to where a restore may go, for each cluster that there was."""
-        archive = self._open()
-        if archive is None:
-            return {}
-        found: dict[tuple[str, int], list[Restorable]] = {}
+        repository = self.open()
         present = read_present(self._charm)
-        for one in archive.list_restorable(self._kept, present):
-            found.setdefault((one.history, one.last_revision), []).insert(0, one)
-        lines = [line for same_end in found.values() for line in _describe(archive, same_end)]
-        oldest = (same_end[0] for same_end in found.values())
-        rebuilt = [one.base for one in oldest if one.history != one.base.history]
-        continued = archive.list_continued(self._kept, present=present) if rebuilt else []
-        gaps = (gap for base in rebuilt for gap in archive.list_gaps(continued, base))
-        lines += dict.fromkeys(GAP.format(gap.after, gap.until) for gap in gaps)
+        lines = describe_ranges(repository, self._retention, present) if repository else []
         return {"restorable": "\n".join(lines)} if lines else {}
 
-    @contextmanager
-    def find_source(self, event: ops.ActionEvent) -> Iterator[tuple[Path, str]]:
-        """Give a snapshot of the time or revision that an action names, and any warning about it.
-
-        The snapshot goes again.
-
-        Raises:
-            ActionRefused: the parameters mean nothing.
-            NeedsOperator: the archive does not reach that far.
-        """
-        point = _read_point(event)
-        archive = self._open(point.snapshot_id)
-        if archive is None:
+    def _open_restorer(self, snapshot_id: str) -> Restorer:
+        repository = self.open(snapshot_id)
+        if repository is None:
             raise ActionRefused(
                 "time= and revision= are for changes in a bucket: relate s3-parameters"
             )
+        return Restorer(repository, open_sparing)
+
+    def _read_present(self, point: Point) -> Present:
         is_own = find_folder(point.snapshot_id) in ("", choose_folder(self._charm))
-        present = read_present(self._charm) if is_own else UNKNOWN
-        chosen = archive.choose(point, self._kept, present)
+        return read_present(self._charm) if is_own else UNKNOWN
+
+    def choose(self, point: Point) -> Restorable:
+        """Return the snapshot and the history that lead to a point."""
+        restorer = self._open_restorer(point.snapshot_id)
+        return restorer.choose(point, self._retention, self._read_present(point))
+
+    @contextmanager
+    def fetch(self, chosen: Restorable, point: Point | None) -> Iterator[Fetched]:
+        """Give a snapshot with its changes up to a point, or without any. It is deleted afterwards.
+
+        Raises:
+            BackupError: the archive does not reach that far, or something is damaged.
+            NeedsOperator: there is no room.
+        """
+        restorer = self._open_restorer(point.snapshot_id if point else "")
         with self._workload.open_scratch_folder() as folder:
-            changes = folder / "changes"
+            source, changes = folder / "snapshot.tar.gz", folder / "changes"
+            restorer.fetch_snapshot(chosen.base.snapshot_id, source)
+            if point is None:
+                yield Fetched(source)
+                return
             changes.mkdir()
-            source = folder / "snapshot.tar.gz"
-            with open_sparing(source) as stream:
-                archive.fetch_snapshot(chosen, stream)
             try:
-                until = f"--to-revision={archive.fetch_until(chosen, point, changes)}"
+                revision = restorer.fetch_until(chosen, point, changes)
+                until = f"--to-revision={revision}"
                 later, is_unchecked = self._workload.replay_changes(source, changes, [until])
-            except NeedsOperator as need:
-                reason = str(need).replace(f"{changes}/", "").replace(str(changes), "the archive")
-                advice = _list_advice(chosen, point, present)
-                raise NeedsOperator("; ".join((reason, *advice))) from need
-            yield later, UNCHECKED.format(chosen.base.snapshot_id) if is_unchecked else ""
+            except (BackupError, NeedsOperator) as error:
+                reason = str(error).replace(f"{changes}/", "").replace(str(changes), "the archive")
+                advice = _list_advice(chosen, point, self._read_present(point))
+                raise BackupError("; ".join((reason, *advice))) from error
+            warning = UNCHECKED.format(chosen.base.snapshot_id) if is_unchecked else ""
+            yield Fetched(later, revision, warning)
 
 
 def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator[str]:
@@ -114,40 +132,12 @@ def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator
         yield BEFORE_RESTORE
 
 
-def _describe(archive: "ArchiveStore", found: list[Restorable]) -> list[str]:
-    """Return how far the key leads from the snapshots of one end, the newest part first.
+def read_point(event: ops.ActionEvent) -> Point:
+    """Return the parameters `time`, `revision` and `id`.
 
-    ``found`` has the oldest first.
+    Raises:
+        ActionRefused: they mean nothing.
     """
-    lines: list[str] = []
-    problem, reached = "", 0
-    for whole in found:
-        if whole.base.revision < reached:
-            continue
-        try:
-            one = archive.cut_to_key(whole)
-            if one.last_revision > one.base.revision:
-                rest = "" if one == whole else ", then with another snapshot-key"
-                lines.insert(0, _describe_part(archive, one, rest))
-                reached = one.last_revision
-        except NeedsOperator as need:  # the other snapshots are wanted all the more
-            problem = problem or f"not known: from {whole.base.made_at} on: {need}"
-    lines += [problem] if problem else []
-    return lines or [f"not with this snapshot-key: from {found[0].base.made_at} on"]
-
-
-def _describe_part(archive: "ArchiveStore", one: Restorable, rest: str) -> str:
-    end = archive.read_end(one)
-    how = f", from before a {one.reuse}: revision= needs id={one.base.snapshot_id}"
-    until = format_time(end.last_second)
-    since = one.base.made_at if one.base.made_at <= until else one.base.named_at
-    return (
-        f"{since} (revision {one.base.last_revision}) to "
-        f"{until} (revision {end.last}){rest}{how if one.reuse else ''}"
-    )
-
-
-def _read_point(event: ops.ActionEvent) -> Point:
     text, revision = read_text(event, "time"), read_revision(event)
     try:
         second = parse_time(text) if text else 0

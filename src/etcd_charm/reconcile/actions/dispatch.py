@@ -19,12 +19,15 @@ from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.plan import decide
 from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 from etcd_charm.reconcile.actions.credentials import CredentialActions
+from etcd_charm.reconcile.actions.drills import DrillActions
 from etcd_charm.reconcile.actions.maintenance import MaintenanceActions
 from etcd_charm.reconcile.actions.members import MemberActions
 from etcd_charm.reconcile.actions.refresh import RefreshActions
+from etcd_charm.reconcile.actions.reverting import RevertActions
 from etcd_charm.reconcile.actions.snapshots import SnapshotActions
 from etcd_charm.reconcile.loop import Reconciler
 from etcd_charm.workload.engines.interface import Workload
+from kvclient.archive import ArchiveError
 
 logger = logging.getLogger(__name__)
 
@@ -83,15 +86,20 @@ class Actions:
             **maintenance.list_work(),
             **credentials.list_work(),
             **RefreshActions(self.context).list_work(),
+            **DrillActions(self.context).list_work(),
+            **RevertActions(self.context).list_work(),
         }
 
     def run_job(self, job: Job) -> None:
         """Run a backup job that a timer or an earlier hook has started."""
         self.context = replace(self.context, needs_goal_state=False)
         try:
-            SnapshotActions(self.context).take_scheduled(job)
+            if job is Job.RESTORE_DRILL:
+                DrillActions(self.context).run_if_due()
+            else:
+                SnapshotActions(self.context).take_scheduled(job)
         except Retry as obstacle:
-            logger.warning("no scheduled snapshot: %s", obstacle)
+            logger.warning("no %s: %s", job.value.replace("_", " "), obstacle)
 
     def run(self, event: ops.ActionEvent) -> None:
         """Run the action that an event names."""
@@ -106,7 +114,7 @@ class Actions:
             if name in FOLLOWED:
                 self.context.reconciler.wake(f"after the action {name}")
             self._list_work()[name](event)
-        except (ActionRefused, Retry, NeedsOperator) as problem:
+        except (ActionRefused, Retry, NeedsOperator, ArchiveError) as problem:
             event.fail(str(problem))
         except OSError as error:
             place = f"{error.filename}: " if error.filename else ""

@@ -11,6 +11,7 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.backups.jobs import Job, is_trigger_due, record_snapshot
+from etcd_charm.cluster.backups.status import describe_drill
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
     Access,
@@ -20,19 +21,11 @@ from etcd_charm.cluster.facts import (
     RestoreState,
 )
 from etcd_charm.cluster.interfaces.access import list_role_changes
-from etcd_charm.cluster.interfaces.buckets import (
-    DAILY,
-    SCHEDULED,
-    TRIGGERED,
-    choose_second,
-    format_place,
-    is_encrypted,
-    list_superseded,
-)
+from etcd_charm.cluster.interfaces.buckets import choose_second
 from etcd_charm.cluster.members.restore import SWAPPED, cancel, find_seen_revision, read_state
 from etcd_charm.cluster.plan import UNUSABLE
 from etcd_charm.cluster.steps import GiveUpRestore
-from etcd_charm.reconcile.actions.archives import Past
+from etcd_charm.reconcile.actions.archives import Past, read_point
 from etcd_charm.reconcile.actions.context import (
     HOME,
     ActionContext,
@@ -50,14 +43,13 @@ from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.backups import (
-    choose_folder,
     find_key_problem,
     keep_archiver,
     look_at_bucket,
     read_bucket,
-    read_snapshot_key,
 )
 from etcd_charm.reconcile.relations.branches import read_branch
+from etcd_charm.reconcile.relations.drills import read_drill
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.backups.snapshots import AUTOMATIC, describe_new_folder
@@ -66,14 +58,17 @@ from etcd_charm.workload.engines.interface import (
     RestoreOptions,
     RestoreReport,
     SnapshotFile,
-    SnapshotStore,
 )
 from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
+from kvbackup.errors import BackupError
+from kvbackup.repository.layout import Kind, format_place
+from kvbackup.repository.repository import Repository, list_snapshots
+from kvbackup.storage.encrypted import is_encrypted
 
 logger = logging.getLogger(__name__)
 
-SCHEDULED_FOLDER = SNAPSHOT_FOLDER / SCHEDULED
+SCHEDULED_FOLDER = SNAPSHOT_FOLDER / Kind.SCHEDULED.value
 AUTOMATIC_FOLDER = SNAPSHOT_FOLDER / AUTOMATIC
 UNVERIFIED_FOLDER = SCHEDULED_FOLDER / "unverified"
 """Has the last scheduled snapshot until a member has served from it: it takes no good one's place."""
@@ -116,7 +111,6 @@ class SnapshotActions:
 
     def __init__(self, context: ActionContext) -> None:
         self.context = context
-        self._past = Past(context.charm, context.workload)
 
     def list_work(self) -> dict[str, Callable[[ops.ActionEvent], None]]:
         """Return the actions by name."""
@@ -148,13 +142,9 @@ class SnapshotActions:
             "size-bytes": str(written.size_bytes),
         }
         try:
-            store = self._open_store()
-            if store is not None:
-                key = read_snapshot_key(self.context.charm)
-                shown["id"] = store.put(
-                    written.path, choose_folder(self.context.charm), key, place
-                )
-        except NeedsOperator as error:
+            if repository := self._open_past(event.log).open():
+                shown["id"] = self._upload(repository, written.path, Kind.MANUAL, place)
+        except (NeedsOperator, BackupError) as error:
             raise ActionRefused(f"the snapshot is on this unit only: {error}") from error
         finally:
             copy = say_copy(juju.unit, written.path)
@@ -179,9 +169,12 @@ class SnapshotActions:
         branch = read_branch(self.context.charm)
         return written, format_place(cluster_id, first, workload.read_revision([url]), branch)
 
-    def _open_store(self) -> SnapshotStore | None:
-        bucket = read_bucket(self.context.charm.model)
-        return self.context.workload.open_store(bucket) if bucket else None
+    def _open_past(self, say: Callable[[str], None] = logger.info) -> Past:
+        return Past(self.context.charm, self.context.workload, say)
+
+    def _upload(self, repository: Repository, path: Path, kind: Kind, place: str) -> str:
+        with self.context.workload.open_snapshot(path) as stream:
+            return repository.add_snapshot(path.name, stream, kind, place)
 
     def take_scheduled(self, job: Job) -> None:
         """Take a snapshot by itself, start a member on it, compare, and record how that went.
@@ -206,8 +199,9 @@ class SnapshotActions:
         _demand_voter(facts)
         demand_filled(facts)
         bag = self.context.lead(juju)
+        problem, is_compared = "", False
         try:
-            problem = self._try_scheduled(juju, facts, job)
+            is_compared = self._try_scheduled(juju, facts, job)
         except (Retry, NeedsOperator) as error:
             problem = str(error)
         except OSError as error:
@@ -215,10 +209,10 @@ class SnapshotActions:
         if problem:
             logger.warning("scheduled snapshot: %s", problem)
         record = record_snapshot(facts, job, problem, int(time.time()))
-        bag[bags.SNAPSHOT] = bags.encode_snapshot(record)
+        bag[bags.SNAPSHOT] = bags.encode_snapshot(replace(record, is_compared=is_compared))
 
-    def _try_scheduled(self, juju: JujuFacts, facts: Facts, job: Job) -> str:
-        """Return what is wrong with the snapshot that was taken."""
+    def _try_scheduled(self, juju: JujuFacts, facts: Facts, job: Job) -> bool:
+        """Take, try and store a snapshot. Return whether it could be compared with the live member."""
         wanted = juju.describe_wanted()
         if wanted is None:
             raise NeedsOperator("wrong option " + "; ".join(map(str, juju.problems)))
@@ -230,43 +224,39 @@ class SnapshotActions:
         workload.keep_snapshot(taken.path, UNVERIFIED_FOLDER, 1)
         self.context.reconciler.adopt_options(juju)
         proof = workload.verify_snapshot(wanted, juju.storage, taken.path)
-        problem = self._compare(facts, proof)
-        if not problem:
-            kept = juju.settings.snapshot_retention
-            kind = DAILY if juju.settings.has_default_schedule else SCHEDULED
-            kind = TRIGGERED if job is Job.TRIGGERED_SNAPSHOT else kind
-            local = (SCHEDULED_FOLDER, kept) if kind == SCHEDULED else (AUTOMATIC_FOLDER, 1)
-            self._copy_scheduled(workload.keep_snapshot(taken.path, *local), kind, kept, place)
-        return problem
-
-    def _copy_scheduled(self, archive: Path, kind: str, kept: int, place: str) -> None:
-        store = self._open_store()
-        if store is None:
-            return
-        folder = choose_folder(self.context.charm)
+        is_compared = self._compare(facts, proof)
+        retention = juju.settings.retention
+        kind = Kind.DAILY if juju.settings.has_default_schedule else Kind.SCHEDULED
+        kind = Kind.TRIGGERED if job is Job.TRIGGERED_SNAPSHOT else kind
+        local = (
+            (SCHEDULED_FOLDER, retention.count)
+            if kind is Kind.SCHEDULED
+            else (AUTOMATIC_FOLDER, 1)
+        )
+        path = workload.keep_snapshot(taken.path, *local)
         try:
-            snapshot_id = store.put(
-                archive, f"{folder}/{kind}", read_snapshot_key(self.context.charm), place
-            )
-            if kind == SCHEDULED:
-                store.keep_newest(snapshot_id, kept)
-            names = (str(entry.path) for entry in store.list_snapshots(folder))
-            store.remove(list_superseded(names, snapshot_id, kept))
-        except NeedsOperator as error:
-            raise NeedsOperator(
-                f"it is on {self.context.charm.unit.name} only: {error}"
-            ) from error
+            if repository := self._open_past().open():
+                repository.prune_snapshots(self._upload(repository, path, kind, place), retention)
+        except (NeedsOperator, BackupError) as error:
+            raise NeedsOperator(f"it is on {juju.unit} only: {error}") from error
+        return is_compared
 
-    def _compare(self, facts: Facts, proof: Proof) -> str:
-        """Return what is wrong with a snapshot's data, as far as the live member can tell."""
+    def _compare(self, facts: Facts, proof: Proof) -> bool:
+        """Return whether the live member confirms a snapshot's data. After a compaction it cannot tell.
+
+        Raises:
+            NeedsOperator: the data differs.
+        """
         if not proof.hash:
-            return ""
+            return False
         live = hash_at(self.context.workload.maintenance, facts.serving_url, proof.revision)
         if live.revision != proof.revision or live.compact_revision != proof.compact_revision:
-            return ""  # the live member has moved on too far to say
-        if live.hash == proof.hash:
-            return ""
-        return f"the snapshot's data differs from the member's at revision {proof.revision}"
+            return False
+        if live.hash != proof.hash:
+            raise NeedsOperator(
+                f"the snapshot's data differs from the member's at revision {proof.revision}"
+            )
+        return True
 
     def _list_snapshots(self, event: ops.ActionEvent) -> None:
         target = read_target(event, SNAPSHOT_FOLDER)
@@ -280,15 +270,18 @@ class SnapshotActions:
         ]
         if not found:
             event.log(f"this unit has no snapshot in {target}; target= lists another folder")
-        past: dict[str, str] = {}
+        charm = self.context.charm
+        drill = read_drill(charm)
+        past = {"restore-drill": describe_drill(drill, int(time.time()))} if drill else {}
         try:
-            store = self._open_store()
+            bucket = read_bucket(charm.model)
+            stored = list_snapshots(self.context.workload.open_store(bucket)) if bucket else []
             lines += [
-                f"id={entry.path} {format_size(entry.size_bytes)} {entry.made_at}"
-                for entry in (store.list_snapshots() if store else ())
+                f"id={entry.name} {format_size(entry.size_bytes)} {entry.modified_at}"
+                for entry in stored
             ]
-            past = self._past.describe()
-        except NeedsOperator as need:
+            past |= self._open_past().describe()
+        except (NeedsOperator, BackupError) as need:
             raise ActionRefused(f"the list is incomplete: {need}") from need
         finally:
             event.set_results({"count": str(len(lines)), "output": limit_lines(lines), **past})
@@ -442,8 +435,9 @@ class SnapshotActions:
         if "time" in event.params or "revision" in event.params:
             if path is not None:
                 raise ActionRefused("path= is one snapshot, without the changes that follow it")
-            with self._past.find_source(event) as found:
-                yield found
+            past, point = self._open_past(event.log), read_point(event)
+            with past.fetch(past.choose(point), point) as fetched:
+                yield fetched.snapshot, fetched.warning
             return
         snapshot_id = read_text(event, "id")
         if not snapshot_id:
@@ -451,21 +445,16 @@ class SnapshotActions:
             return
         if path is not None:
             raise ActionRefused("say either path= or id=")
-        store = self._open_store()
-        if store is None:
-            raise ActionRefused("id= is for snapshots in a bucket: relate s3-parameters first")
         # A renamed one may be encrypted as well; one that is not needs no usable key.
         reads_key = is_encrypted(snapshot_id) or not find_key_problem(self.context.charm)
-        key = read_snapshot_key(self.context.charm) if reads_key else ""
-        if is_encrypted(snapshot_id) and not key:
-            raise ActionRefused(
-                f"{snapshot_id} is encrypted: set the option snapshot-key to its secret"
-            )
+        repository = self._open_past(event.log).open(reads_key=reads_key)
+        if repository is None:
+            raise ActionRefused("id= is for snapshots in a bucket: relate s3-parameters first")
         with self.context.workload.open_scratch_folder() as folder:
             source = folder / "snapshot.tar.gz"
             try:
                 with open_sparing(source) as stream:
-                    store.get(snapshot_id, stream, key)
+                    repository.fetch_snapshot(snapshot_id, stream)
             except OSError as error:
                 raise ActionRefused(
                     f"no room for {snapshot_id} at {folder}: {error.strerror}"

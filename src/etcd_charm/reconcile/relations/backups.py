@@ -11,14 +11,14 @@ from typing import Final
 import ops
 
 from etcd_charm.cluster.ages import has_passed
-from etcd_charm.cluster.backups.jobs import can_back_up, decide_snapshot
-from etcd_charm.cluster.backups.records import BackupSummary
+from etcd_charm.cluster.backups.drills import is_drill_due, plan_first_drill
+from etcd_charm.cluster.backups.jobs import Job, can_back_up, decide_snapshot
+from etcd_charm.cluster.backups.records import BackupSummary, DrillRecord
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import Facts, ModelFacts
 from etcd_charm.cluster.interfaces.buckets import (
     KEYS,
     SECRET_FIELD,
-    Bucket,
     decode_bucket,
     decode_snapshot_key,
     is_version_0,
@@ -29,8 +29,11 @@ from etcd_charm.cluster.settings import describe_unreadable
 from etcd_charm.cluster.steps import Waiting, WokenBy
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
+from etcd_charm.reconcile.relations.drills import read_drill, write_drill
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
-from etcd_charm.workload.engines.interface import Archiving, Workload
+from etcd_charm.workload.backups.interface import Archiving
+from etcd_charm.workload.engines.interface import Workload
+from kvbackup.storage.bucket import Bucket
 
 ENDPOINT: Final = "s3-parameters"
 VERSIONS: Final = {"version": "1", "lib-version": "1.0"}
@@ -105,7 +108,7 @@ def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fa
     """Add what keeps snapshots and changes from the related bucket: the leader says it for all units."""
     if not facts.is_leader:
         return facts
-    facts = replace(facts, archive=workload.read_archiver())
+    facts = replace(facts, archive=workload.read_archiver(), drill=_read_drill(charm, facts))
     try:
         bucket = read_bucket(charm.model)
         return replace(facts, bucket_problem=workload.check_bucket(bucket) if bucket else "")
@@ -115,7 +118,7 @@ def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Fa
         return replace(facts, bucket_problem=str(need))
 
 
-def catch_up(workload: Workload, facts: Facts) -> None:
+def catch_up(charm: ops.CharmBase, workload: Workload, facts: Facts) -> None:
     """Start the backup job that is due, if there is one. It runs after this hook."""
     scheduled_s = None
     if can_back_up(facts) and (calendar := facts.settings.snapshot_schedule):
@@ -123,13 +126,27 @@ def catch_up(workload: Workload, facts: Facts) -> None:
         scheduled_s = workload.find_scheduled(facts.unit, calendar, last_s)
     if job := decide_snapshot(facts, scheduled_s):
         workload.start_job(facts.unit, job)
+    elif is_drill_due(facts):
+        workload.start_job(facts.unit, Job.RESTORE_DRILL)
+    if facts.is_leader and not facts.is_dying and facts.drill is None:
+        write_drill(charm, plan_first_drill(facts.now_s) if _has_drills(charm, facts) else None)
+
+
+def _has_drills(charm: ops.CharmBase, facts: ModelFacts) -> bool:
+    return facts.settings.has_drill and find_relation(charm.model) is not None
+
+
+def _read_drill(charm: ops.CharmBase, facts: ModelFacts) -> DrillRecord | None:
+    return read_drill(charm) if _has_drills(charm, facts) else None
 
 
 def summarise_backups(charm: ops.CharmBase, facts: ModelFacts) -> BackupSummary:
     """Return what the metrics say about backups."""
     settings = facts.settings
     is_archiving = find_relation(charm.model) is not None and bool(settings.archive_age_s)
-    return BackupSummary(facts.snapshot, settings.snapshot_schedule, is_archiving)
+    return BackupSummary(
+        facts.snapshot, settings.snapshot_schedule, is_archiving, _read_drill(charm, facts)
+    )
 
 
 def read_snapshot_key(charm: ops.CharmBase) -> str:
@@ -192,5 +209,6 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
             urls=list_client_urls(facts.view),
             branch=read_branch(charm),
             cluster_id=facts.view.cluster_id or int(facts.cluster_id or "0", 16),
+            window_s=facts.settings.recovery_window_s,
         ),
     )

@@ -46,7 +46,7 @@ REBUILD: Final = "rebuild"
 REBUILT: Final = "rebuilt"
 """The last rebuild whose survivor was started alone."""
 BRANCH: Final = "branch"
-"""Of the cluster's history, since the last rebuild; see `cluster.interfaces.histories`."""
+"""Of the cluster's history, since the last rebuild; see `kvbackup.repository.histories`."""
 ROTATION: Final = "rotation"
 REFRESH: Final = "refresh"
 """The rollout of an engine: a `Refresh` as JSON."""
@@ -283,6 +283,7 @@ def decode_snapshot(bag: Mapping[str, str]) -> SnapshotRecord | None:
         int(verified),
         int(fields.get("finished", "0")),
         tuple(map(int, fields.get("triggered", "").split())),
+        fields.get("compared") != "false",
     )
 
 
@@ -295,6 +296,7 @@ def encode_snapshot(record: SnapshotRecord) -> str:
         "verified": str(record.verified_s),
         "finished": str(record.finished_s),
         "triggered": " ".join(map(str, record.triggered_s)),
+        "compared": json.dumps(record.is_compared),
     }
     return json.dumps(fields)
 

@@ -1,14 +1,14 @@
-"""The branch of the cluster's history, in the peer relation; see `cluster.interfaces.histories`."""
+"""The branch of the cluster's history, in the peer relation; see `kvbackup.repository.histories`."""
 
 import time
 
 import ops
 
 from etcd_charm.cluster.facts import Rebuild
-from etcd_charm.cluster.interfaces.histories import make_branch
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
-from etcd_charm.workload.archives.choice import UNKNOWN, Present
+from kvbackup.repository.catalogue import UNKNOWN, Present
+from kvbackup.repository.histories import make_branch
 
 
 def read_branch(charm: ops.CharmBase) -> str:

@@ -1,53 +1,10 @@
-"""Detection of damaged or wrong files.
+"""Detection of damaged or wrong files."""
 
-The libraries for archives report that in half a dozen ways, and none is an error of the charm.
-"""
-
-import gzip
-import lzma
-import tarfile
-import zipfile
-import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
 
 from etcd_charm.cluster.errors import NeedsOperator
-
-UNREADABLE: Final = (
-    EOFError,
-    UnicodeDecodeError,
-    gzip.BadGzipFile,
-    lzma.LZMAError,
-    tarfile.TarError,
-    zipfile.BadZipFile,
-    zlib.error,
-)
-CHUNK_BYTES: Final = 1 << 20
-
-
-def list_files(archive: tarfile.TarFile) -> list[tarfile.TarInfo]:
-    """Return the files of an archive, which is read to its end first.
-
-    `tarfile` takes a truncated or damaged header for the end, and stops before the checksum of the
-    compression. It would leave files out, or hand out damaged content.
-
-    Raises:
-        tarfile.ReadError: no end-of-archive marker follows the files.
-    """
-    files = [member for member in archive if member.isfile()]
-    stream = archive.fileobj
-    assert stream is not None, "the archive is open"
-    stream.seek(archive.offset)
-    if stream.read(tarfile.BLOCKSIZE) != bytes(tarfile.BLOCKSIZE):
-        raise tarfile.ReadError(f"no valid header at byte {archive.offset}")
-    try:
-        while stream.read(CHUNK_BYTES):
-            pass
-    except gzip.BadGzipFile as error:
-        if not str(error).startswith("Not a gzipped file"):  # other bytes behind a good checksum
-            raise
-    return files
+from kvbackup.tar_files import UNREADABLE, describe_damage
 
 
 @contextmanager
@@ -60,5 +17,4 @@ def demand_whole(name: object, remedy: str) -> Iterator[None]:
     try:
         yield
     except UNREADABLE as error:
-        reason = (str(error).strip() or type(error).__name__).splitlines()[0].rstrip(":")
-        raise NeedsOperator(f"{name} is damaged or incomplete ({reason}): {remedy}") from error
+        raise NeedsOperator(f"{name} {describe_damage(error)}: {remedy}") from error

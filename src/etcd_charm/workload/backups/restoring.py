@@ -38,6 +38,7 @@ from etcd_charm.workload.machine.memory import Memory, MemoryFile, RestoreMemory
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcdwire.data_classes import frozen
+from kvbackup.snapshot_files import SnapshotContent
 from kvclient import Client, ClientTLS, KvClientError
 
 logger = logging.getLogger(__name__)
@@ -178,13 +179,9 @@ def _drop_prepared(home: Path, restore_id: str) -> None:
     name_v2(home, restore_id).unlink(missing_ok=True)
 
 
-def _make_and_prove(
-    machine: Machine,
-    wanted: Wanted,
-    making: Making,
-    v2_target: Path | None = None,
-    access: Access | None = None,
-) -> Proof:
+@contextmanager
+def _make(machine: Machine, wanted: Wanted, making: Making) -> Iterator[SnapshotContent]:
+    """Make a data directory, and give the snapshot's content. The directory goes if the block fails."""
     fresh = making.target
     with tempfile.TemporaryDirectory(dir=fresh.parent, prefix=UNPACKED) as directory:
         content = snapshots.unpack_content(
@@ -199,16 +196,27 @@ def _make_and_prove(
             seen_revision=making.seen_revision,
             allows_rollback=making.allows_rollback,
         )
-        tree = content.v2_keys if v2_target is not None else None
         try:
             machine.engine.restore(order)
-            proof = prove(machine, fresh, wanted, access, tree)
+            yield content
         except host.ProgramFailed as error:
             shutil.rmtree(fresh, ignore_errors=True)
             raise NeedsOperator(f"the snapshot cannot be restored: {error}") from error
         except NeedsOperator:
             shutil.rmtree(fresh, ignore_errors=True)
             raise
+
+
+def _make_and_prove(
+    machine: Machine,
+    wanted: Wanted,
+    making: Making,
+    v2_target: Path | None = None,
+    access: Access | None = None,
+) -> Proof:
+    with _make(machine, wanted, making) as content:
+        tree = content.v2_keys if v2_target is not None else None
+        proof = prove(machine, making.target, wanted, access, tree)
         if tree is not None and v2_target is not None and proof.lacks_v2:
             shutil.copyfile(tree, v2_target)
     return proof
@@ -220,15 +228,36 @@ def verify_snapshot(machine: Machine, wanted: Wanted, storage: Path | None, sour
     Raises:
         NeedsOperator: the snapshot is no good, or there is no room.
     """
+    with _plan_throw_away(machine, storage, source) as making:
+        return _make_and_prove(machine, wanted, making)
+
+
+@contextmanager
+def serve_snapshot(
+    machine: Machine, wanted: Wanted, storage: Path | None, source: Path
+) -> Iterator[Client]:
+    """Give a client of a throw-away member on a snapshot, and leave nothing behind.
+
+    Raises:
+        NeedsOperator: the snapshot is no good, or there is no room.
+    """
+    with (
+        _plan_throw_away(machine, storage, source) as making,
+        _make(machine, wanted, making),
+        _run_member(machine, making.target, wanted, None) as (url, tls, _),
+        Client([url], tls=tls, timeout_s=PROOF_CALL_S) as client,
+    ):
+        yield client
+
+
+@contextmanager
+def _plan_throw_away(machine: Machine, storage: Path | None, source: Path) -> Iterator[Making]:
     home = machine.data.choose_home(storage)
     host.ensure_directory(home, mode=0o755)
     _drop_folders(home, UNPACKED)
     with tempfile.TemporaryDirectory(dir=home, prefix=UNPACKED) as directory:
         data = Path(directory) / "data"
-        making = Making(
-            source, data, "verification", None, allows_rollback=True, copies=VERIFIED_COPIES
-        )
-        return _make_and_prove(machine, wanted, replace(making, log_bytes=LOG_BYTES))
+        yield Making(source, data, "verification", None, True, VERIFIED_COPIES, LOG_BYTES)
 
 
 def prove(
@@ -251,6 +280,15 @@ def prove(
     Raises:
         NeedsOperator: it does not come to lead its one-member cluster, or does not take the keys.
     """
+    with _run_member(machine, data, wanted, access) as (url, tls, proof):
+        return proof if access is None else _complete(url, tls, proof, v2_tree)
+
+
+@contextmanager
+def _run_member(
+    machine: Machine, data: Path, wanted: Wanted, access: Access | None
+) -> Iterator[tuple[str, ClientTLS, Proof]]:
+    """Give the URL of a throw-away member once it leads, how to reach it, and what it says."""
     client_port, peer_port = find_ports(2)
     with tempfile.TemporaryDirectory(prefix="etcd-proof-") as directory:
         security = _make_security(machine.paths, wanted, Path(directory))
@@ -283,7 +321,8 @@ def prove(
                 proof = _ask(client_url, tls)
                 problem = _keep_access(machine, client_url, access) if proof else ""
                 if proof is not None and not problem:
-                    return proof if access is None else _complete(client_url, tls, proof, v2_tree)
+                    yield client_url, tls, proof
+                    return
                 time.sleep(PROOF_PAUSE_S)
             said = find_reason(log.read_text(errors="replace"))
     last = problem or said or "it said nothing"

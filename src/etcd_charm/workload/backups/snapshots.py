@@ -19,18 +19,18 @@ from pathlib import Path
 from typing import Any
 
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.interfaces.buckets import SCHEDULED, SNAPSHOT_PREFIX, list_outdated
-from etcd_charm.workload.backups import encryption, room
-from etcd_charm.workload.backups.damage import demand_whole, list_files
+from etcd_charm.workload.backups import room
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import LOGIN_USER, SNAPSHOT_FOLDER
-from etcdwire.data_classes import frozen
+from kvbackup import snapshot_files
+from kvbackup.errors import BackupError
+from kvbackup.repository.layout import SNAPSHOT_PREFIX, Kind, join, name_snapshot
+from kvbackup.repository.retention import Retention, list_expired_snapshots
+from kvbackup.snapshot_files import DATABASE, V2_KEYS, SnapshotContent
 
-DATABASE = "snapshot.db"
 AUTOMATIC = "automatic"
 """The folder on a unit with the newest daily or triggered snapshot. The bucket has the others."""
-V2_KEYS = "v2-keys.json"
 BLOCK_BYTES = 512
 """Of `st_blocks`, whatever the file system's blocks are."""
 
@@ -145,23 +145,19 @@ def pack_snapshot(
     Raises:
         NeedsOperator: it would fill the disk of ``data``, the member's directory.
     """
-    stamp = time.strftime("%Y-%m-%d-%H.%M.%S", time.gmtime(second))
-    path = target / f"{SNAPSHOT_PREFIX}{stamp}.tar.gz"
+    path = target / name_snapshot(int(time.time()) if second is None else second)
 
     def write(temporary: Path) -> None:
         database = temporary.with_name(DATABASE)
         with room.open_sparing(database, data) as stream:
             database.chmod(0o600)
             save(stream.write)
-        with (
-            room.open_sparing(temporary, data) as packed,
-            tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive,
-        ):
-            archive.add(database, arcname=DATABASE)
-            if v2_tree is not None:
-                keys = temporary.with_name(V2_KEYS)
-                keys.write_text(json.dumps(v2_tree))
-                archive.add(keys, arcname=V2_KEYS)
+        keys = None
+        if v2_tree is not None:
+            keys = temporary.with_name(V2_KEYS)
+            keys.write_text(json.dumps(v2_tree))
+        with room.open_sparing(temporary, data) as packed:
+            snapshot_files.pack(SnapshotContent(database, keys), packed)
 
     write_for_login_user(path, write)
     return SnapshotFile(path, _hash_file(path), path.stat().st_size)
@@ -173,14 +169,6 @@ def _hash_file(path: Path) -> str:
         for chunk in iter(lambda: stream.read(1 << 20), b""):
             digest.update(chunk)
     return digest.hexdigest()
-
-
-@frozen
-class SnapshotContent:
-    """What an archive holds: the database, and the v2 keys where the database lacks them."""
-
-    database: Path
-    v2_keys: Path | None = None
 
 
 def unpack_content(
@@ -197,80 +185,16 @@ def unpack_content(
     """
     if not source.is_file():
         raise NeedsOperator(f"there is no file {source}")
-    with source.open("rb") as stream:
-        is_encrypted = stream.read(len(encryption.MAGIC)) == encryption.MAGIC
-    if is_encrypted:
+    if snapshot_files.is_encrypted_file(source):
         raise NeedsOperator(f"{source} is encrypted: name the one in the bucket, with id=")
-    with demand_whole(source, "copy it here again, or use another snapshot"):
-        if not tarfile.is_tarfile(source):
-            room.demand_room(directory, source.stat().st_size * copies + more_bytes)
-            return SnapshotContent(source)
-        return _unpack_archive(source, directory, copies, more_bytes)
 
+    def reserve(size_bytes: int, *, is_packed: bool) -> None:
+        room.demand_room(directory, size_bytes * (is_packed + copies) + more_bytes)
 
-def _unpack_archive(
-    source: Path, directory: Path, copies: int, more_bytes: int
-) -> SnapshotContent:
-    with tarfile.open(source) as archive:
-        files = _leave_out_data(source, list_files(archive))
-        v2 = next((m for m in files if Path(m.name).name == V2_KEYS), None)
-        files = [member for member in files if member is not v2]
-        databases = [m for m in files if Path(m.name).name.endswith(("snapshot.db", ".db"))]
-        chosen = databases or files
-        if len(chosen) != 1:
-            names = ", ".join(member.name for member in chosen[:5]) or "nothing"
-            raise NeedsOperator(f"the snapshot must hold one database and holds {names}")
-        size = chosen[0].size + (v2.size if v2 is not None else 0)
-        room.demand_room(directory, size * (1 + copies) + more_bytes)
-        database = _extract(archive, chosen[0], directory / DATABASE)
-        keys = _extract(archive, v2, directory / V2_KEYS) if v2 is not None else None
-    if keys is not None:
-        _check_keys(keys)
-    return SnapshotContent(database, keys)
-
-
-def _leave_out_data(source: Path, files: list[tarfile.TarInfo]) -> list[tarfile.TarInfo]:
-    """Leave out an engine's files in members' directories: its snapshots are older than its data.
-
-    Raises:
-        NeedsOperator: there is such a directory, and no database beside it.
-    """
-    paths = {file: Path(file.name) for file in files}
-    members = {path.parent.parent for path in paths.values() if path.match("wal/*.wal")}
-    rest = [
-        file
-        for file, path in paths.items()
-        if members.isdisjoint(path.parents) or _is_added(path, members)
-    ]
-    if members and not any(file.name.endswith(".db") for file in rest):
-        raise NeedsOperator(
-            f"{source} is an archive of a data directory, not a snapshot: see list-snapshots, "
-            "or the manual's page 'Undo a restore'"
-        )
-    return rest
-
-
-def _is_added(path: Path, members: set[Path]) -> bool:
-    """Tell whether somebody has put this snapshot, or its keys of v2, beside a member's log."""
-    is_given = path.suffix == ".db" or path.name == V2_KEYS
-    return is_given and path.parent in members and not path.name.startswith("before-copy-")
-
-
-def _check_keys(file: Path) -> None:
-    """Refuse now what could only be read once the former data is gone."""
     try:
-        json.loads(file.read_text())
-    except ValueError as error:
-        raise NeedsOperator(f"{file.name} in the snapshot is no JSON: {error}") from error
-
-
-def _extract(archive: tarfile.TarFile, member: tarfile.TarInfo, target: Path) -> Path:
-    stream = archive.extractfile(member)
-    assert stream is not None, "a plain file has content"
-    with target.open("wb") as output:
-        target.chmod(0o600)
-        shutil.copyfileobj(stream, output)
-    return target
+        return snapshot_files.unpack(source, directory, reserve)
+    except BackupError as error:
+        raise NeedsOperator(str(error)) from error
 
 
 def keep_backup(data: Path, target: Path) -> Path:
@@ -324,7 +248,7 @@ def list_with_scheduled(target: Path) -> tuple[SnapshotEntry, ...]:
         raise NeedsOperator(f"there is no folder {target}")
     found = (
         *list_snapshots(target),
-        *list_snapshots(target / SCHEDULED),
+        *list_snapshots(target / Kind.SCHEDULED.value),
         *list_snapshots(target / AUTOMATIC),
     )
     return tuple(sorted(found, key=lambda entry: entry.path.name, reverse=True))
@@ -335,7 +259,8 @@ def keep_snapshot(source: Path, target: Path, kept: int) -> Path:
     _make_folders(target)
     path = source.replace(target / source.name)
     host.sync_path(target)
-    names = (entry.path.name for entry in list_snapshots(target))
-    for name in list_outdated(names, path.name, kept):
-        (target / name).unlink()
+    ids = (join(Kind.SCHEDULED.value, entry.path.name) for entry in list_snapshots(target))
+    newest_id = join(Kind.SCHEDULED.value, path.name)
+    for expired in list_expired_snapshots(ids, "", newest_id, Retention(kept)):
+        (target / Path(expired).name).unlink()
     return path

@@ -24,7 +24,7 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.members.versions import find_misfit, find_missed_repair, parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.backups.damage import demand_whole, list_files
+from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.engines import etcd_log
@@ -35,6 +35,7 @@ from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
+from kvbackup.tar_files import list_files
 
 PROGRAMS: Final = ("etcd", "etcdctl", "etcdutl")
 NEEDED: Final = ("etcd", "etcdctl")

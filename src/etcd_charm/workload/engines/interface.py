@@ -4,14 +4,13 @@
 Below it lies `Engine`: the little that raftkv and etcd do not have in common.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import field
 from pathlib import Path
-from typing import IO, Protocol
+from typing import Protocol
 
-from etcd_charm.cluster.backups.jobs import Job
-from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
+from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.facts import (
     Access,
@@ -21,13 +20,14 @@ from etcd_charm.cluster.facts import (
     MemberId,
     RestoreState,
 )
-from etcd_charm.cluster.interfaces.buckets import Bucket
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
 from etcd_charm.cluster.settings import Option, Problem, Settings
 from etcd_charm.cluster.steps import Step
+from etcd_charm.workload.backups.interface import Backups
 from etcd_charm.workload.certificates import KeyPair
 from etcd_charm.workload.engines.builds import Builds
 from etcdwire.data_classes import frozen
+from kvclient import Client
 
 REVISION_MARGIN = 10_000_000
 """What clients of the former cluster may have written since anybody last looked."""
@@ -328,66 +328,6 @@ class SnapshotEntry:
     made_at: str
 
 
-@frozen
-class Archiving:
-    """What the archiver of a unit does; see `workload.archiver`."""
-
-    bucket: Bucket
-    folder: str
-    """The application's, in the bucket."""
-    key: str
-    """What changes are encrypted with; empty for not at all."""
-    age_s: int
-    """How old a change may be before it is there."""
-    kept: int
-    """How many snapshots the changes go back to."""
-    urls: tuple[str, ...]
-    """Where members serve clients."""
-    collects: bool = True
-    """Whether it takes new changes, or only brings those that it has into the bucket."""
-    branch: str = ""
-    """Of the cluster's history; see `cluster.interfaces.histories`."""
-    cluster_id: int = 0
-    """Another cluster may get the address of a lost member. 0 for whichever answers."""
-
-
-class SnapshotStore(Protocol):
-    """Snapshots beyond this machine. The real one is `object_store.ObjectStore`."""
-
-    def put(self, archive: Path, folder: str, key: str = "", place: str = "") -> str:
-        """Copy an archive into a folder, encrypted if there is a key; return its id.
-
-        The place in a cluster's history is kept beside it.
-        """
-
-    def get(self, snapshot_id: str, target: IO[bytes], key: str = "") -> None:
-        """Write a snapshot to an open file, decrypted if it is encrypted."""
-
-    def list_snapshots(self, folder: str = "") -> tuple[SnapshotEntry, ...]:
-        """Return the snapshots below a folder, the newest first; their paths are ids."""
-
-    def keep_newest(self, newest_id: str, kept: int) -> None:
-        """Delete older snapshots in the folder of a new one, so that it is the last of so many."""
-
-    def find_problem(self) -> str:
-        """Return what would keep a snapshot from the bucket, after one small question."""
-
-    def read_place(self, snapshot_id: str) -> str:
-        """Return where in a cluster's history a snapshot is; empty where it does not say."""
-
-    def list_names(self, folder: str) -> list[str]:
-        """Return the names of all objects in a folder and below, without the folder's."""
-
-    def write(self, name: str, data: bytes) -> None:
-        """Store a small object."""
-
-    def read_all(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
-        """Give small objects, or the first bytes of any, in their order."""
-
-    def remove(self, names: Iterable[str]) -> None:
-        """Delete objects; one that is gone is no error."""
-
-
 class Maintenance(Protocol):
     """What an operator asks of the members now and then. The real one is `upkeep.Upkeep`.
 
@@ -459,7 +399,7 @@ class OptionsHere(Protocol):
         """Return the cluster that the engine's files tell it to follow, if any."""
 
 
-class Workload(OptionsHere, Protocol):
+class Workload(OptionsHere, Backups, Protocol):
     """The engine on this machine and, through its API, the cluster."""
 
     def save_options(self, followed: FollowedOptions) -> None:
@@ -603,6 +543,11 @@ class Workload(OptionsHere, Protocol):
     def verify_snapshot(self, wanted: Wanted, storage: Path | None, source: Path) -> Proof:
         """Start a throw-away member on a snapshot; return what it says of its data."""
 
+    def serve_snapshot(
+        self, wanted: Wanted, storage: Path | None, source: Path
+    ) -> AbstractContextManager[Client]:
+        """Run a throw-away member on a snapshot within a block; give a client of it."""
+
     def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
         """Make a new snapshot the last of so many in a folder; return its path there."""
 
@@ -611,35 +556,6 @@ class Workload(OptionsHere, Protocol):
 
     def open_scratch_folder(self) -> AbstractContextManager[Path]:
         """Return a private temporary folder next to the data."""
-
-    def open_store(self, bucket: Bucket) -> SnapshotStore:
-        """Return the snapshots in a bucket."""
-
-    def check_bucket(self, bucket: Bucket) -> str:
-        """Return what keeps snapshots from a bucket; one that has not changed is asked rarely."""
-
-    def keep_archiver(self, unit: str, wanted: Archiving) -> None:
-        """Have this unit archive changes."""
-
-    def read_archiver(self) -> ArchiveReport:
-        """Return how archiving goes on this unit, and change nothing."""
-
-    def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
-        """Take no more changes here; those that are not in the bucket yet may still get there."""
-
-    def replay_changes(
-        self, archive: Path, changes: Path, arguments: Sequence[str]
-    ) -> tuple[Path, bool]:
-        """Make a later snapshot from one and the changes after it, next to the changes.
-
-        Return it, and whether the engine warned that it could not compare their histories.
-        """
-
-    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
-        """Return when a snapshot is due next after a time, and since this unit has the calendar."""
-
-    def start_job(self, unit: str, job: Job) -> None:
-        """Run a backup job after this hook."""
 
     def read_restore(self) -> RestoreReport:
         """Return how far the last restore on this machine came."""

@@ -11,11 +11,12 @@ import re
 from collections.abc import Collection, Mapping
 from itertools import groupby
 
-from etcd_charm.cluster.backups.records import ArchiveReport, BackupSummary
+from etcd_charm.cluster.backups.records import BackupSummary, DrillResult
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
+from kvbackup.archiver.report import ArchiveReport
 
 NAME = "etcd-charm-metrics"
 ANSWER_S = 10
@@ -31,6 +32,9 @@ ARCHIVE_ENABLED = "etcd_charm_archive_enabled"
 ARCHIVE_RESTORABLE = "etcd_charm_archive_restorable"
 ARCHIVE_GAP = "etcd_charm_archive_gap_timestamp_seconds"
 ARCHIVE = "etcd_charm_archive_timestamp_seconds"
+DRILL_FAILED = "etcd_charm_restore_drill_failed"
+DRILL_DUE = "etcd_charm_restore_drill_due_timestamp_seconds"
+DRILL_DURATION = "etcd_charm_restore_drill_duration_seconds"
 TEXTS: Mapping[str, str] = {
     CERTIFICATE: "When this unit's first certificate ends.",
     CLIENT_CERTIFICATE: "When the last client certificate of a `user` expires.",
@@ -43,6 +47,9 @@ TEXTS: Mapping[str, str] = {
     ARCHIVE_RESTORABLE: "1 if the bucket has a snapshot that the archived changes continue.",
     ARCHIVE_GAP: "When the archiver last found that changes are missing.",
     ARCHIVE: "Until then every change is in the bucket.",
+    DRILL_FAILED: "1 from a restore drill that failed until one passes.",
+    DRILL_DUE: "When a restore drill has to pass next.",
+    DRILL_DURATION: "How long the restore took in the last drill that passed.",
 }
 _PORT = re.compile(r"^ListenStream=127\.0\.0\.1:(\d+)$", re.MULTILINE)
 _NEXT = re.compile(r"^ *(?:Next elapse|\(in UTC\)): \w+ (\S+ \S+) UTC$", re.MULTILINE)
@@ -67,6 +74,12 @@ def list_figures(
     next_s = find_next(calendar, max(verified_s, scheduled_since_s)) if calendar else None
     if next_s is not None:
         figures[SNAPSHOT_DUE] = next_s
+    if drill := backups.drill:
+        figures[DRILL_FAILED] = int(drill.outcome.result is DrillResult.FAILED)
+        if backups.is_archiving:  # otherwise drills wait for the calendar
+            figures[DRILL_DUE] = drill.pass_due_s
+        if drill.restore_s:
+            figures[DRILL_DURATION] = drill.restore_s
     return figures
 
 

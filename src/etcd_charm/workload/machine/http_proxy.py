@@ -20,12 +20,6 @@ def find_proxy(url: str) -> str:
     return proxy if "://" in proxy else f"http://{proxy}"
 
 
-def use_proxy(proxy: str) -> None:
-    """Make `find_proxy` return this proxy in a service, which lacks a hook's environment."""
-    for scheme in ("HTTP", "HTTPS"):
-        os.environ[_VARIABLE.format(scheme)] = proxy
-
-
 def _covers(entry: str, server: SplitResult) -> bool:
     """Whether an entry of juju-no-proxy exempts a server.
 

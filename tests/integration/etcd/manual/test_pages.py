@@ -28,7 +28,7 @@ from tests.integration.etcd.stories import (
     list_endpoints,
     wait_healthy,
 )
-from tests.kit.pages import Page
+from tests.kit.pages import EXAMPLE_TIME, Page, wait_next_second
 from tests.kit.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
@@ -89,8 +89,12 @@ def test_access_and_revert_keys(juju, shell):
     page.run("revoke-client-certificate")
     page.end()
 
-    shell.run("raftkvctl put app/colour blue && raftkvctl del app/colour")
+    shell.run("raftkvctl put app/colour blue")
+    before_deletion = wait_next_second()
+    shell.run("raftkvctl del app/colour")
     page = Page("docs/how-to/revert-keys.md", shell)
+    page.replace(EXAMPLE_TIME, before_deletion)
+    page.run("juju run", shows="totals: create 1, change 0, delete 0")
     history = page.run("history", shows='PUT "app/colour" "blue" time=')
     (revision,) = re.findall(r"(\d+) PUT", history)
     page.replace("--to-revision 5", f"--to-revision {revision}")

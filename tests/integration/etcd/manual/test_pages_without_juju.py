@@ -147,7 +147,7 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
         start(1, page.prepare("--force-new-cluster").removeprefix("raftkvd <usual flags>"))
         wait_serving(shell, "--endpoints https://10.0.0.1:2379")
         assert page.run("member list").count("started") == 1
-        page.end()
+        page.leave("test_unattended_bucket restores the charm's bucket")
         assert shell.run("raftkvctl get greeting").stdout.split() == ["greeting", "hello"]
 
 
@@ -176,10 +176,16 @@ def test_back_up_and_restore(folder):
                 write_until_archived("mistake")
                 page.run("--verify")
         page.run("snapshot restore")
-        page.end()
         with open_daemon(network, folder, "raftkvd --name m1 --data-dir m1.new"):
             wait_serving(shell)
             assert shell.run("raftkvctl get greeting").stdout.split() == ["greeting", "hello"]
+            page.replace("s3://backups", f"file://{folder}/backups")
+            page.run("export")
+            with open_daemon(network, folder, page.prepare("archive s3://")):
+                page.run("--recovery-window")
+                page.run("snapshot list")
+                page.run("snapshot verify")
+        page.end()
 
 
 @pytest.mark.parametrize("is_newest", [False, True])

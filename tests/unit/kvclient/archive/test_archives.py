@@ -22,6 +22,7 @@ from etcdwire.changes.segments import (
     name_segment,
 )
 from etcdwire.hot import encode_key_value
+from kvbackup.revert.states import open_history, read_archived
 from kvclient.archive import ArchiveError
 from kvclient.archive.chain import find_chain
 from kvclient.archive.collector import Collector, Look
@@ -29,7 +30,6 @@ from kvclient.archive.folder import History, drop_partial, list_spans, read_end,
 from kvclient.archive.times import format_time, parse_time, read_time
 from kvclient.archive.verification import Verified, verify
 from raftkvctl.past.archived import Continuation
-from raftkvctl.past.states import open_history, read_archived
 
 DAY = 1_766_000_000
 

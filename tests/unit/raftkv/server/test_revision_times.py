@@ -13,13 +13,11 @@ import pytest
 
 from etcdwire.changes.segments import Moment
 from etcdwire.changes.times import SLOT_BYTES, pack_moment, unpack_moments
-from kvclient import ClientTLS
+from kvbackup.revert import noted_times
+from kvbackup.revert.noted_times import SKEW_S, MemberTimes, NotedTimes, find_agreed
 from kvclient.archive import ArchiveError
 from raftkv.replica.state.standby import Phase, StandbyState
 from raftkv.server.samples.times import MARGIN, SLOTS, RevisionTimes
-from raftkvctl.options import Options
-from raftkvctl.past import noted_times
-from raftkvctl.past.noted_times import SKEW_S, MemberTimes, NotedTimes, find_agreed
 from tests.kit.sweeps import SWEEP
 
 NOON = 1_800_000_000
@@ -424,14 +422,14 @@ def test_a_time_that_was_shown_leads_back_to_before_its_change(
     joiner = MemberTimes("m2", 2, [Moment(NOON + ahead_s + n, n, n == 20) for n in range(20, 60)])
     listed = SimpleNamespace(member_id=1, client_urls=["url"])
     client: Any = SimpleNamespace(member_list=lambda **_: [listed])
-    monkeypatch.setattr(noted_times, "connect_member", lambda *_: contextlib.nullcontext())
     monkeypatch.setattr(noted_times, "_ask", lambda one: joiner if one is client else founder)
-    options = Options((), ClientTLS(), 1, "simple", use_hex=False)
-    shown = NotedTimes(options, client)
+    shown = NotedTimes(client, contextlib.nullcontext)
     for revision in (30, 10, 40):
         moment = shown.find_moment(revision)
         assert moment is not None
-        assert NotedTimes(options, client).find_revision(moment.second) == revision - 1
+        assert (
+            NotedTimes(client, contextlib.nullcontext).find_revision(moment.second) == revision - 1
+        )
 
 
 @pytest.mark.parametrize("step", [1, 4])

@@ -1,1 +1,0 @@
-"""Archived changes in a bucket."""

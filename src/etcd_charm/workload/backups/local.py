@@ -1,0 +1,84 @@
+"""The part of the workload that deals with the bucket and the archiver. See `Backups` for each method."""
+
+import hashlib
+import time
+from collections.abc import Sequence
+from dataclasses import astuple
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from etcd_charm.cluster.backups.jobs import Job
+from etcd_charm.cluster.interfaces.buckets import TERMS
+from etcd_charm.workload.admin import Admin
+from etcd_charm.workload.backups import archive_service, schedule
+from etcd_charm.workload.backups.interface import CALL_S, Archiving
+from etcd_charm.workload.machine import charm_metrics
+from etcd_charm.workload.machine.http_proxy import find_proxy
+from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.notes import Notes
+from kvbackup.archiver.report import ArchiveReport
+from kvbackup.storage.bucket import Bucket
+from kvbackup.storage.interface import Storage
+from kvclient import Client
+
+if TYPE_CHECKING:
+    from kvbackup.storage.s3 import S3Storage
+
+GOOD_HOLDS_S = 240
+"""Less than Juju lets pass between two update-status."""
+REFUSED_HOLDS_S = 30
+
+
+class LocalBackups(Notes):
+    """S3, and the systemd units of this machine."""
+
+    def __init__(self, paths: Paths) -> None:
+        super().__init__(MemoryFile(paths.memory))
+        self._paths = paths
+
+    def open_store(self, bucket: Bucket) -> Storage:
+        return _open_s3(bucket)
+
+    def open_snapshot(self, path: Path) -> IO[bytes]:
+        return path.open("rb")
+
+    def connect(self, urls: Sequence[str], timeout_s: float = CALL_S) -> Client:
+        return Client(urls, tls=Admin(self._paths).tls, timeout_s=timeout_s)
+
+    def check_bucket(self, bucket: Bucket) -> str:
+        memory, now_s = self._memory.load(), int(time.time())
+        asked = hashlib.sha256(repr(astuple(bucket)).encode()).hexdigest()
+        holds_s = REFUSED_HOLDS_S if memory.bucket_problem else GOOD_HOLDS_S
+        if asked == memory.bucket_asked and 0 <= now_s - memory.bucket_asked_s < holds_s:
+            return memory.bucket_problem
+        problem = _open_s3(bucket).find_problem()
+        self._memory.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
+        return problem
+
+    def keep_archiver(self, unit: str, wanted: Archiving) -> None:
+        archive_service.keep(self._paths, unit, wanted)
+
+    def read_archiver(self) -> ArchiveReport:
+        return archive_service.judge_report(self._paths, int(time.time()))
+
+    def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
+        archive_service.end(self._paths, unit, brings_rest=brings_rest)
+
+    def replay_changes(
+        self, archive: Path, changes: Path, arguments: Sequence[str]
+    ) -> tuple[Path, bool]:
+        return archive_service.replay(self._paths, archive, changes, arguments)
+
+    def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
+        since_s = schedule.read_since(self._paths, unit)
+        return charm_metrics.find_next(calendar, max(after_s, since_s)) if since_s else None
+
+    def start_job(self, unit: str, job: Job) -> None:
+        schedule.start_job(self._paths, unit, job)
+
+
+def _open_s3(bucket: Bucket) -> "S3Storage":
+    from kvbackup.storage.s3 import S3Storage  # noqa: PLC0415 - takes a while
+
+    return S3Storage(bucket, TERMS, proxy=find_proxy(bucket.endpoint))

@@ -1,0 +1,249 @@
+"""Chooses a snapshot for a point in time, and downloads the segments that lead there.
+
+The result is a folder of segments. ``kvclient.archive.folder.History`` replays it.
+"""
+
+from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import closing, suppress
+from itertools import pairwise, takewhile
+from pathlib import Path
+from typing import IO
+
+from etcdwire.changes.segments import Moment, Segment, Span, decode_segment, name_segment
+from kvbackup.errors import BackupError, UnreadableError
+from kvbackup.repository import planning
+from kvbackup.repository.catalogue import UNKNOWN, Base, Present, Restorable
+from kvbackup.repository.histories import list_shared
+from kvbackup.repository.planning import Gap, Point
+from kvbackup.repository.repository import NEWEST, Repository, shorten
+from kvbackup.repository.retention import Retention
+from kvclient.archive.chain import find_chain, find_end
+from kvclient.archive.errors import ArchiveError
+from kvclient.archive.folder import History, list_spans
+from kvclient.archive.times import format_time
+
+
+def _create(path: Path) -> IO[bytes]:
+    return path.open("wb")
+
+
+class Restorer:
+    """Reads a repository for a restore. Methods raise ``BackupError``."""
+
+    def __init__(
+        self, repository: Repository, create: Callable[[Path], IO[bytes]] = _create
+    ) -> None:
+        """``create`` opens the files that are downloaded. It may limit their size."""
+        self._repository = repository
+        self._terms = repository.terms
+        self._create = create
+
+    def choose(
+        self, point: Point, retention: Retention = NEWEST, present: Present = UNKNOWN
+    ) -> Restorable:
+        """Return the newest snapshot before a point, or the one that it names, with its history.
+
+        A point without a time and a revision means the latest state.
+        """
+        terms = self._terms
+        continued = self._repository.list_continued(retention, point.snapshot_id, present)
+        if not point.second and not point.revision:
+            return planning.choose_latest(continued, terms)
+        if point.revision:
+            return planning.list_candidates(continued, point, terms)[0]
+        when = format_time(point.second)
+        bases = (one.base for one in continued if point.snapshot_id in ("", one.base.snapshot_id))
+        newest = next((base for base in bases if base.taken_by < when), None)
+        for gap in self.list_gaps(continued, newest) if newest else ():
+            if gap.after < when <= gap.until:
+                raise BackupError(gap.explain(point.second, terms))
+        for one in planning.list_candidates(continued, point, terms):
+            if self.has_changes_of(one, point.second):
+                continue
+            # Nothing records when a restore ended a cluster, but a later snapshot tells.
+            is_other = newest is not None and newest.cluster != one.base.cluster
+            if newest and is_other and self._repository.read_end(one).last_second < point.second:
+                raise BackupError(planning.describe_unchanged(newest, point.second, terms))
+            return one
+        raise planning.refuse_point(terms)
+
+    def list_gaps(self, continued: Sequence[Restorable], base: Base) -> list[Gap]:
+        """Return the times after a snapshot that cannot be restored because of a rebuild.
+
+        A gap begins at the last archived change, because the rebuild may have lost later ones. It ends
+        when the next history's archiver has caught up.
+        """
+        gaps: dict[str, Gap] = {}
+        histories = [one for one in continued if one.base == base]
+        for number, (one, later) in enumerate(pairwise(histories), start=1):
+            shared = list_shared(later.history, [one.history]).get(one.history, 0)
+            first = max(base.revision, min(shared, one.last_revision)) + 1
+            if all(entry.last_revision < first for entry in histories[number:]):
+                continue  # the archive ends there
+            after = base.taken_by
+            if one.last_revision > base.revision:
+                last = self._read_moments_from(one, one.last_revision)
+                if not last:
+                    continue
+                after = format_time(last[0].second)
+            late = takewhile(lambda moment: moment.is_late, self._read_moments_from(later, first))
+            until = format_time(max((one.ended_s, *(moment.second for moment in late))))
+            if after < until:
+                gaps[after] = Gap(base, one.last_revision, after, until)
+        return list(gaps.values())
+
+    def _read_moments_from(self, found: Restorable, revision: int) -> list[Moment]:
+        """Return the moments from a revision to the end of its segment; none if that is unreadable."""
+        span = next((span for span in found.chain if span.last >= revision), None)
+        with suppress(BackupError):  # joined meanwhile
+            if span and (segment := self._repository.read_segment(found.segments[span])):
+                return [moment for moment in segment.moments if moment.revision >= revision]
+        return []
+
+    def has_changes_of(self, found: Restorable, second: int) -> bool:
+        """Whether the archive shows that a snapshot may have changes of a second, or later ones.
+
+        The snapshot's own time does not tell: it is in whole seconds, and by the storage's clock.
+        """
+        last = found.base.last_revision
+        for span, name in found.segments.items():
+            if not span.first <= last <= span.last:
+                continue
+            with suppress(BackupError):  # joined meanwhile
+                if segment := self._repository.read_segment(name):
+                    own = next(moment for moment in segment.moments if moment.revision >= last)
+                    return own.second >= second and not own.is_late
+        return False
+
+    def fetch_snapshot(self, snapshot_id: str, target: Path) -> None:
+        with self._create(target) as stream:
+            self._repository.fetch_snapshot(snapshot_id, stream)
+
+    def fetch_until(self, found: Restorable, point: Point, target: Path) -> int:
+        """Download the segments up to a point into a folder, and return the point's revision.
+
+        For the latest state it returns 0 if the snapshot itself may be that state.
+        """
+        if not point.second and not point.revision:
+            end = find_end(found.segments)
+            if end <= found.base.last_revision:
+                return 0
+            point = Point(revision=end)
+        self.fetch(found, target, revision=point.revision, second=point.second)
+        if point.revision:
+            return point.revision
+        before = max(found.base.revision, find_end(list_spans(target)[:-1]))
+        with closing(self._read_moments(found.history, before)) as moments:
+            planning.demand_one_pass(moments, point.second, before)
+        if _is_state_at(found.base, point.second, target):
+            return found.base.revision
+        try:
+            return History(target, found.base.revision).find_revision(point.second)
+        except ArchiveError as error:
+            raise BackupError(str(error)) from None
+
+    def _read_moments(self, history: str, revision: int) -> Generator[Moment, None, None]:
+        """Give the times of the segments after a revision, up to the first unreadable one."""
+        segments = self._repository.list_segments(history)
+        names = (segments[span] for span in find_chain(segments, revision) if span.last > revision)
+        with suppress(BackupError):
+            for _, segment, _ in self._repository.read_segments(names):
+                yield from segment.moments
+
+    def fetch(
+        self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
+    ) -> None:
+        """Download segments up to the one that reaches a revision, or else a second; or all of them.
+
+        The archiver goes on meanwhile, and may replace a listed segment by a joined one. A segment that
+        is unreadable counts as missing, because others may have its changes. So does one that was
+        archived late at that second, if others have them.
+        """
+        reached = 0
+        unusable: dict[str, str] = {}
+        while True:
+            segments = self._repository.list_segments(found.history)
+            usable = {span: name for span, name in segments.items() if name not in unusable}
+            chain = find_chain(usable, max(found.base.revision, reached))
+            lasts = {segments[span]: span.last for span in chain}
+            names = [name for name, last in lasts.items() if last > reached]
+            try:
+                for count, read in enumerate(self._repository.read_segments(names), start=1):
+                    name = read[0]
+                    segment, data = shorten(*read, lasts[name])
+                    header = segment.header
+                    has_second = not revision and 0 < second <= header.last_second
+                    if has_second:
+                        end = max(found.base.revision, reached)
+                        _demand_best_times(name, segment, second, usable, end)
+                    if second and 0 < found.ended_s < header.last_second:
+                        # An archiver that missed a rebuild has taken the rest from the next history.
+                        if last := _find_last_seen(segment, found.ended_s):
+                            self._keep(target, *shorten(name, segment, data, last))
+                        return
+                    self._keep(target, segment, data)
+                    is_later = header.last > found.base.revision  # only such changes date it
+                    if (has_second and is_later) or 0 < revision <= header.last:
+                        return
+                    reached = header.last
+                    self._repository.meter.tell(f"downloaded {count:,} of {len(names):,} segments")
+                break
+            except UnreadableError as error:
+                unusable[error.name] = str(error)
+            except BackupError:
+                if lasts.keys() <= set(self._repository.list_segments(found.history).values()):
+                    raise
+        end = max(found.base.revision, reached)
+        if after := min((span for span in segments if span.last > end), default=None):
+            lack = f"the bucket lacks revisions {end + 1} to {after.first - 1}"
+            if revision or second or segments[after] in unusable:
+                raise self._end_at(found.base, reached, unusable.get(segments[after], lack))
+
+    def _keep(self, folder: Path, segment: Segment, data: bytes) -> None:
+        with self._create(
+            folder / name_segment(segment.header.first, segment.header.last)
+        ) as file:
+            file.write(data)
+
+    def _end_at(self, base: Base, revision: int, reason: str) -> BackupError:
+        """Say why the changes after a revision are of no use, and what can still be restored."""
+        if revision < base.last_revision:
+            named = self._terms.snapshot.format(base.snapshot_id)
+            return BackupError(f"{reason}; {named} alone restores that snapshot")
+        return BackupError(
+            f"{reason}; the last that can be reached from {base.snapshot_id} is revision {revision}"
+        )
+
+
+def _is_state_at(base: Base, second: int, changes: Path) -> bool:
+    """Whether a time lies between a snapshot and the first later change in a folder.
+
+    The changes alone do not know that: the snapshot's own revision may be older than they are.
+    A snapshot of that very second may have changes that were made within it.
+    """
+    span = next((one for one in list_spans(changes) if one.last > base.revision), None)
+    if span is None or base.taken_by >= format_time(second):
+        return False
+    moments = decode_segment((changes / name_segment(*span)).read_bytes()).moments
+    first = next(moment for moment in moments if moment.revision > base.revision)
+    return first.second >= second and not first.is_late
+
+
+def _demand_best_times(
+    name: str, segment: Segment, second: int, usable: Mapping[Span, str], revision: int
+) -> None:
+    """Refuse a segment that was late at a second, if others have its changes after a revision.
+
+    A former leader that was cut off archives at once all that the next one has archived in time.
+    """
+    reaching = (one for one in segment.moments if one.second >= second and one.revision > revision)
+    if (first := next(reaching, None)) and first.is_late:
+        others = (span for span, other in usable.items() if other != name)
+        if find_end(find_chain(others, revision)) >= first.revision:
+            raise UnreadableError(name, "was archived late")
+
+
+def _find_last_seen(segment: Segment, second: int) -> int:
+    """Return the last revision of a segment that was seen by the end of a second; 0 if none was."""
+    seen = takewhile(lambda moment: moment.second <= second, segment.moments)
+    return max((moment.revision for moment in seen), default=0)

@@ -1,0 +1,138 @@
+"""Decides which snapshots and segments a repository keeps. Pure.
+
+A count keeps the newest snapshots. A recovery window keeps more: everything that a restore to any time
+within it needs, as in pgBackRest and Barman. Daily and triggered snapshots never displace the others, so
+they cannot shorten the range that can be restored.
+"""
+
+import math
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from etcdwire.data_classes import frozen
+from kvbackup.repository.catalogue import Base, Folders, may_need
+from kvbackup.repository.layout import Dated, Kind, is_dated, parse_dated
+
+DAY_S: Final = 86_400
+WEEK_S: Final = 7 * DAY_S
+DAILY_FOR_S: Final = 14 * DAY_S
+"""Within a window, one snapshot a day stays for so long. After that, one a week stays."""
+WINDOW_MAX_S: Final = 3650 * DAY_S
+_WINDOW: Final = re.compile(r"([0-9]{1,9})([hdw])")
+_UNIT_S: Final = {"h": 3600, "d": DAY_S, "w": WEEK_S}
+_AUTOMATIC: Final = (Kind.DAILY, Kind.TRIGGERED)
+
+
+@frozen
+class Retention:
+    """How much a repository keeps."""
+
+    count: int
+    window_s: int = 0
+    """The recovery window; 0 for none."""
+
+
+def parse_window(text: str) -> int:
+    """Return the seconds of a recovery window such as ``30d``; 0 for an empty text.
+
+    Raises:
+        ValueError: says how to write it.
+    """
+    match = _WINDOW.fullmatch(text)
+    window_s = int(match[1]) * _UNIT_S[match[2]] if match else 0
+    if text and not 0 < window_s <= WINDOW_MAX_S:
+        raise ValueError(f"{text!r} is not a time from 1h to 3650d, such as 36h, 30d or 8w")
+    return window_s
+
+
+def list_expired_snapshots(
+    ids: Iterable[str],
+    folder: str,
+    newest_id: str,
+    retention: Retention,
+    is_covered: Callable[[str, str], bool] = lambda _, __: False,
+) -> list[str]:
+    """Return the snapshots to delete after a new one. Manual and renamed snapshots always stay.
+
+    So do snapshots with a later time than the new one: a clock was wrong, and nobody knows when.
+
+    Args:
+        ids: all snapshots.
+        folder: of the repository.
+        newest_id: the snapshot that was just taken.
+        retention: what to keep.
+        is_covered: whether the first of two snapshots, with its changes, can replace the second.
+    """
+    newest = parse_dated(newest_id, folder)
+    if newest is None:
+        return []
+    dated = [one for one in _sort(ids, folder) if one.kind is not Kind.MANUAL and one <= newest]
+    limits = dict.fromkeys(_AUTOMATIC, _find_limit(dated, retention, Kind.SCHEDULED, Kind.DAILY))
+    is_scheduled = newest.kind is Kind.SCHEDULED  # no other kind displaces a scheduled one
+    limits[Kind.SCHEDULED] = _find_limit(dated, retention, Kind.SCHEDULED) if is_scheduled else 0
+    expired = {one for one in dated if one.second < limits[one.kind]}
+    if retention.window_s:
+        inside = _list_window(dated, newest.second - retention.window_s)
+        expired.difference_update(_thin(inside, expired, newest.second, is_covered))
+    return [one.snapshot_id for one in sorted(expired)]
+
+
+def _thin(
+    dated: Sequence[Dated], expired: set[Dated], now_s: int, is_covered: Callable[[str, str], bool]
+) -> list[Dated]:
+    """Keep the first snapshot of each day or week, and each that no earlier one can replace."""
+    kept: list[Dated] = []
+    for one in dated:
+        period_s = DAY_S if now_s - one.second < DAILY_FOR_S else WEEK_S
+        is_first = not kept or kept[-1].second // period_s != one.second // period_s
+        if is_first or one not in expired or not is_covered(kept[-1].snapshot_id, one.snapshot_id):
+            kept.append(one)
+    return kept
+
+
+def select_bases(ids: Sequence[str], folder: str, retention: Retention, now_s: int) -> set[str]:
+    """Return the snapshots whose changes are kept. ``ids`` has the newest first.
+
+    A file that somebody else has added takes no snapshot's place.
+    """
+    dated = _sort(ids, folder)
+    automatic = {one.snapshot_id for one in dated if one.kind in _AUTOMATIC}
+    others = sorted((one for one in ids if one not in automatic), key=is_dated, reverse=True)
+    own_limit = _find_limit(dated, retention, Kind.MANUAL, Kind.SCHEDULED)
+    limit = _find_limit(dated, retention, Kind.MANUAL, Kind.SCHEDULED, Kind.DAILY)
+    kept = [one for one in dated if one.second >= (limit if one.kind in _AUTOMATIC else own_limit)]
+    if retention.window_s:
+        start_s = now_s - retention.window_s
+        kept += _list_window(dated, start_s)
+        # A manual snapshot may have no place, and its owner may delete it.
+        kept += _list_window([one for one in dated if one.kind is not Kind.MANUAL], start_s)
+    return {*others[: retention.count], *(one.snapshot_id for one in kept)}
+
+
+def list_expired_segments(bases: Sequence[Base], folders: Folders, present: str) -> list[str]:
+    """Return the segments that no base needs. The present history keeps all while it has no base."""
+    expired: list[str] = []
+    for history, segments in folders.items():
+        needed = (base.revision for base in bases if may_need(base, history, folders))
+        first = min(needed, default=0 if history == present else math.inf)
+        expired += (name for span, name in segments.items() if span.last < first)
+    return expired
+
+
+def _sort(ids: Iterable[str], folder: str) -> list[Dated]:
+    return sorted(filter(None, (parse_dated(one, folder) for one in ids)))
+
+
+def _find_limit(dated: Iterable[Dated], retention: Retention, *kinds: Kind) -> int:
+    """Return the time of the oldest snapshot that the count keeps; 0 while there are fewer.
+
+    A copy counts once.
+    """
+    seconds = sorted({one.second for one in dated if one.kind in kinds})
+    return seconds[-retention.count] if len(seconds) >= retention.count else 0
+
+
+def _list_window(dated: Sequence[Dated], start_s: int) -> Sequence[Dated]:
+    """Return the last snapshot before a time, and all later ones."""
+    return dated[max(sum(one.second < start_s for one in dated) - 1, 0) :]

@@ -1,0 +1,1 @@
+"""Writes an earlier state of some keys back, while the cluster serves."""

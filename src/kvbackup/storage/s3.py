@@ -1,0 +1,446 @@
+"""Storage in an S3 bucket. The only module that imports `minio`.
+
+Some stores report success for an upload that failed. So an upload counts only after a comparison of what
+the store has with what was sent.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import queue
+import ssl
+import threading
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from datetime import datetime, timedelta, timezone
+from functools import partial
+from itertools import islice
+from typing import Any, BinaryIO, Final, cast
+from urllib.parse import unquote, urlsplit
+from xml.etree.ElementTree import ParseError
+
+import minio
+import urllib3
+from urllib3.util import create_urllib3_context
+
+from kvbackup.errors import PLAIN_TERMS, BackupError, Terms
+from kvbackup.storage.bucket import Bucket
+from kvbackup.storage.download import FALSE_BODY_BYTES, Download
+from kvbackup.storage.interface import Entry, Storage
+from kvbackup.storage.whole_headers import POOL_CLASSES
+
+PART_BYTES: Final = 16 << 20
+"""What is held in memory of an archive on its way."""
+READERS: Final = 8
+"""Small objects that are read at a time; the answers' way is what takes long."""
+HEAD_READERS: Final = 32
+"""Objects whose first bytes are read at a time: these need no memory, and a week has a thousand."""
+CONNECT_S: Final = 10.0
+"""Also for each piece that is sent."""
+SEND_BYTES: Final = 64 << 10
+READ_S: Final = 120.0
+TRIES: Final = 3
+PASSING_ERRORS: Final = (500, 502, 503, 504)
+"""Answers of a store that is busy or restarts."""
+GLANCE_S: Final = 3.0
+"""How long `find_problem` waits to learn whether a bucket can be used."""
+UNFINISHED: Final = timedelta(days=1)
+"""No upload takes longer."""
+LOOK: Final = "see whether this machine reaches it"
+METADATA: Final = "x-amz-meta-"
+REMEDIES: Final = {
+    "InvalidAccessKeyId": "it does not know the access key: set {0.access_key}",
+    "SignatureDoesNotMatch": "the secret key is wrong: set {0.secret_key}",
+    "ExpiredToken": "the session token has expired: log in again",
+    "AccessDenied": "it denies access: allow this access key to list, read, write and delete",
+    "NoSuchBucket": "there is no such bucket: create it, or set {0.bucket}",
+    "QuotaExceeded": "it is full: make room there, or raise its quota",
+    "XMinioStorageFull": "its disks are full: make room there",
+    "InsufficientStorage": "it is full: make room there",
+    "EntityTooLarge": "it takes no file of this size: raise its limit",
+    "RequestTimeTooSkewed": "its clock and this machine's differ: set them right",
+    "NoSuchKey": "there is no such snapshot: see {0.listing}",
+}
+"""By the store's error code. The argument is a ``Terms``."""
+
+
+class S3Storage(Storage):
+    """The objects below a bucket's path."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        terms: Terms = PLAIN_TERMS,
+        *,
+        proxy: str = "",
+        session_token: str = "",
+    ) -> None:
+        self._bucket = bucket
+        self._terms = terms
+        self._proxy = proxy
+        self._session_token = session_token
+
+    def find_problem(self) -> str:
+        """Return what would keep a snapshot from the bucket, as far as one small question tells.
+
+        The names of hosts may take their resolver's time: who asks does not wait for that either.
+        """
+        answers: queue.SimpleQueue[str] = queue.SimpleQueue()
+        threading.Thread(target=lambda: answers.put(self._ask()), daemon=True).start()
+        try:
+            return answers.get(timeout=GLANCE_S)
+        except queue.Empty:
+            return f"{self._place}: no answer within {GLANCE_S:.0f} s: {LOOK}"
+
+    def _ask(self) -> str:
+        try:
+            with self._connect(is_brief=True) as client:
+                next(client.list_objects(self._bucket.name, self._name("")), None)
+        except BackupError as need:
+            return str(need)
+        return ""
+
+    def upload(
+        self, name: str, pieces: Iterable[bytes], size_bytes: int, metadata: Mapping[str, str]
+    ) -> None:
+        headers: dict[str, Any] = {**dict(self._bucket.headers), **metadata}
+        if self._bucket.storage_class:
+            headers["x-amz-storage-class"] = self._bucket.storage_class
+        sent = _SentContent(cast("BinaryIO", _PieceReader(iter(pieces))))  # only `read` is called
+        with self._connect() as client:
+            self._drop_unfinished(client, name.rpartition("/")[0])
+            try:
+                client.put_object(
+                    self._bucket.name,
+                    self._name(name),
+                    cast("BinaryIO", sent),
+                    size_bytes,
+                    metadata=headers,
+                    part_size=PART_BYTES,
+                    num_parallel_uploads=1,
+                )
+            except minio.S3Error as error:
+                # The request that completes an upload is repeated if its answer was lost.
+                is_over = error.code == "NoSuchUpload" and sent.size_bytes == size_bytes
+                if is_over and self._has_stored(client, name, sent):
+                    return
+                raise
+            if not self._has_stored(client, name, sent):
+                raise BackupError(
+                    f"{self._place}: it reported success, but does not have what was sent: "
+                    "take the snapshot again, and see the store's own log"
+                )
+
+    def _has_stored(self, client: minio.Minio, name: str, sent: _SentContent) -> bool:
+        """Whether the store has an object with exactly this content; a damaged one is removed."""
+        try:
+            found = client.stat_object(self._bucket.name, self._name(name))
+            if found.size == sent.size_bytes and found.etag == sent.make_etag():
+                return True
+            # With encryption by the server, and in some stores always, the tag is no checksum.
+            digest = hashlib.sha256()
+            for piece in self._download(client, name).read_pieces():
+                digest.update(piece)
+        except minio.S3Error as error:
+            if error.code == "NoSuchKey":
+                return False
+            raise
+        if digest.digest() == sent.digest.digest():
+            return True
+        client.remove_object(self._bucket.name, self._name(name))
+        return False
+
+    def _drop_unfinished(self, client: minio.Minio, folder: str) -> None:
+        """Free the parts of killed uploads: they are invisible, and they cost money."""
+        began_before = datetime.now(timezone.utc) - UNFINISHED
+        with suppress(Exception):  # optional, and stores answer this request in many ways
+            found = client._list_multipart_uploads(  # noqa: SLF001 - there is no other way
+                self._bucket.name, prefix=self._name(f"{folder}/")
+            )
+            for upload in found.uploads:
+                if upload.initiated_time and upload.initiated_time < began_before:
+                    client._abort_multipart_upload(  # noqa: SLF001
+                        self._bucket.name, str(upload.object_name), str(upload.upload_id)
+                    )
+
+    def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
+        root = self._name("")
+        with self._connect() as client:
+            found = self._walk(client, self._name(f"{folder}/" if folder else ""), skipped)
+            return [
+                Entry(
+                    str(one.object_name).removeprefix(root),
+                    one.size or 0,
+                    _format(one.last_modified),
+                )
+                for one in found
+            ]
+
+    def _walk(self, client: minio.Minio, prefix: str, skipped: str) -> Iterator[Any]:
+        """Give the objects below a prefix. To skip a folder, it has to ask for each level.
+
+        A folder that was made in a store's console is an object, and is listed within itself. `minio`
+        cannot ask for a folder without a name, or with a dot for it.
+        """
+        for entry in client.list_objects(self._bucket.name, prefix, recursive=not skipped):
+            name = str(entry.object_name)
+            if not entry.is_dir:
+                yield entry
+            elif (
+                skipped
+                and name != prefix
+                and not f"/{name}".endswith((f"/{skipped}/", "//", "/./"))
+            ):
+                yield from self._walk(client, name, skipped)
+
+    def read_metadata(self, name: str) -> Mapping[str, str]:
+        """Read the first bytes too: behind a proxy only they show that no header is missing."""
+        with self._connect() as client:
+            download = self._download_start(client, name, FALSE_BODY_BYTES + 1)
+            try:
+                with closing(download.read_pieces()) as pieces:
+                    next(pieces, b"")
+                headers: Mapping[str, str] = download.headers
+            except minio.S3Error:  # it may be empty, or in cold storage
+                headers = client.stat_object(self._bucket.name, self._name(name)).metadata or {}
+        lower = ((header.lower(), value) for header, value in headers.items())
+        return {
+            key.removeprefix(METADATA): value for key, value in lower if key.startswith(METADATA)
+        }
+
+    def write(self, name: str, data: bytes) -> None:
+        metadata: dict[str, Any] = dict(self._bucket.headers)
+        part_bytes = max(PART_BYTES, len(data))  # in one request, so that its tag is a plain MD5
+        sent = _SentContent(io.BytesIO(data), part_bytes)
+        with self._connect() as client:
+            client.put_object(
+                self._bucket.name,
+                self._name(name),
+                cast("BinaryIO", sent),
+                len(data),
+                metadata=metadata,
+                part_size=part_bytes,
+            )
+            if not self._has_stored(client, name, sent):
+                raise BackupError(f"{self._place}: it reported success, but lacks what was sent")
+
+    def read_many(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
+        readers = HEAD_READERS if size_bytes else READERS
+        with self._connect() as client, ThreadPoolExecutor(readers) as pool:
+
+            def read(name: str) -> tuple[str, bytes]:
+                if not size_bytes:
+                    return name, b"".join(self._download(client, name).read_pieces())
+                return name, self._read_start(client, name, size_bytes)
+
+            waiting = iter(names)
+            while some := list(islice(waiting, readers)):
+                yield from pool.map(read, some)
+
+    def _download_start(self, client: minio.Minio, name: str, size_bytes: int) -> Download:
+        request = partial(client.get_object, self._bucket.name, self._name(name))
+        return Download(lambda offset: request(offset, size_bytes - offset))
+
+    def _read_start(self, client: minio.Minio, name: str, size_bytes: int) -> bytes:
+        download = self._download_start(client, name, size_bytes)
+        try:
+            with closing(download.read_pieces()) as pieces:
+                return _PieceReader(pieces).read(size_bytes)
+        except minio.S3Error as error:
+            if error.code == "InvalidRange":  # an empty object has no first bytes
+                return b""
+            raise
+
+    def delete(self, names: Iterable[str]) -> None:
+        with self._connect() as client:
+            for name in names:
+                client.remove_object(self._bucket.name, self._name(name))
+
+    def read(self, name: str) -> Generator[bytes, None, None]:
+        with self._connect() as client:
+            yield from self._download(client, name).read_pieces()
+
+    def _download(self, client: minio.Minio, name: str) -> Download:
+        return Download(partial(client.get_object, self._bucket.name, self._name(name)))
+
+    def _name(self, name: str) -> str:
+        path = self._bucket.path
+        return f"{path}/{name}" if path else name
+
+    @property
+    def _place(self) -> str:
+        return f"bucket {self._bucket.name} at {urlsplit(self._bucket.endpoint).netloc}"
+
+    @contextmanager
+    def _connect(self, *, is_brief: bool = False) -> Iterator[minio.Minio]:
+        """Give a client; what goes wrong becomes one line with the remedy."""
+        bucket, parts, place = self._bucket, urlsplit(self._bucket.endpoint), self._place
+        terms, pool = self._terms, self._make_pool(is_brief=is_brief)
+        try:
+            client = minio.Minio(
+                parts.netloc,
+                access_key=bucket.access_key,
+                secret_key=bucket.secret_key,
+                session_token=self._session_token or None,
+                secure=parts.scheme == "https",
+                region=bucket.region or find_region(pool, bucket),
+                http_client=pool,
+            )
+            if bucket.uri_style == "path":
+                client.disable_virtual_style_endpoint()  # type: ignore[no-untyped-call]
+            elif bucket.uri_style == "host":
+                client.enable_virtual_style_endpoint()  # type: ignore[no-untyped-call]
+            yield client
+        except minio.S3Error as error:
+            remedy = REMEDIES.get(error.code or "", "").format(terms)
+            remedy = remedy or f"{error.code}: {error.message}"
+            if error.code == "AuthorizationHeaderMalformed":
+                remedy = f"check {terms.region}: {error.message}"
+            raise BackupError(f"{place}: {remedy}") from error
+        except (minio.InvalidResponseError, minio.ServerError, ValueError, ParseError) as error:
+            misfit = f"no store of S3 is there, or {terms.settings} are wrong"
+            raise BackupError(f"{place}: {misfit}: {error}") from error
+        except urllib3.exceptions.HTTPError as error:
+            raise BackupError(f"{place}: {_explain(error, terms)}") from error
+        finally:
+            pool.clear()
+
+    def _make_pool(self, *, is_brief: bool) -> urllib3.PoolManager:
+        connect_s, read_s = (GLANCE_S, GLANCE_S) if is_brief else (CONNECT_S, READ_S)
+        options: dict[str, Any] = {
+            "maxsize": HEAD_READERS,  # a connection beyond it is used for one request
+            "timeout": urllib3.Timeout(connect=connect_s, read=read_s),
+            "retries": urllib3.Retry(
+                TRIES,
+                connect=0 if is_brief else None,
+                read=0 if is_brief else None,
+                backoff_factor=0.1 if is_brief else 0.5,
+                status_forcelist=PASSING_ERRORS,
+                allowed_methods=None,  # each request may be repeated: an object is replaced by itself
+                raise_on_status=False,  # the last answer says what is wrong
+            ),
+        }
+        if self._bucket.authorities:
+            options["ssl_context"] = context = create_urllib3_context()
+            # Python takes ASCII only, and the comments of a bundle name authorities in any script.
+            text = self._bucket.authorities.encode("ascii", "ignore").decode()
+            try:
+                context.load_verify_locations(cadata=text)
+            except (ssl.SSLError, ValueError) as error:
+                reason = f"{self._terms.authority} is no certificate: set it again"
+                raise BackupError(f"{self._place}: {reason}") from error
+        proxy = self._proxy
+        if not proxy:
+            return _Pool(**options)
+        login = urllib3.util.parse_url(proxy).auth
+        headers = urllib3.make_headers(proxy_basic_auth=unquote(login)) if login else None
+        return _ProxiedPool(proxy, proxy_headers=headers, **options)
+
+
+class _Pool(urllib3.PoolManager):
+    """Sends a body in pieces: a socket's timeout is for all that it is given at once."""
+
+    def __init__(self, *given: Any, **options: Any) -> None:
+        super().__init__(*given, **options)
+        self.pool_classes_by_scheme = POOL_CLASSES
+
+    def urlopen(
+        self, method: str, url: str, *given: Any, **options: Any
+    ) -> urllib3.BaseHTTPResponse:
+        """See ``urllib3.PoolManager``. A list of pieces can be sent again."""
+        body = options.get("body")
+        if isinstance(body, bytes) and len(body) > SEND_BYTES:
+            view = memoryview(body)
+            options["body"] = [
+                view[at : at + SEND_BYTES] for at in range(0, len(body), SEND_BYTES)
+            ]
+        return super().urlopen(method, url, *given, **options)
+
+
+class _ProxiedPool(_Pool, urllib3.ProxyManager):
+    """The same through a proxy."""
+
+
+class _SentContent:
+    """What is read from a stream to be sent, with the checksums that tell whether it arrived."""
+
+    def __init__(self, stream: BinaryIO, part_bytes: int = PART_BYTES) -> None:
+        self._stream = stream
+        self._part_bytes = part_bytes
+        self.size_bytes = 0
+        self.digest = hashlib.sha256()
+        self._parts: list[Any] = []
+        """A hash for each part of an upload."""
+
+    def read(self, size: int) -> bytes:
+        """Return so many bytes, fewer only at the end."""
+        piece = self._stream.read(size)
+        self.digest.update(piece)
+        start = 0
+        while start < len(piece):
+            room = self._part_bytes - self.size_bytes % self._part_bytes
+            if room == self._part_bytes:
+                self._parts.append(hashlib.md5(usedforsecurity=False))
+            taken = piece[start : start + room]
+            self._parts[-1].update(taken)
+            self.size_bytes += len(taken)
+            start += len(taken)
+        return piece
+
+    def make_etag(self) -> str:
+        """Return the tag that S3 gives to this content: of one part its MD5, else one of all MD5s."""
+        if len(self._parts) == 1:
+            return str(self._parts[0].hexdigest())
+        all_parts = b"".join(part.digest() for part in self._parts)
+        return f"{hashlib.md5(all_parts, usedforsecurity=False).hexdigest()}-{len(self._parts)}"
+
+
+class _PieceReader:
+    """A stream of pieces as a file to read from."""
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces = pieces
+        self._rest = b""
+
+    def read(self, size: int) -> bytes:
+        """Return so many bytes, fewer only at the end."""
+        found = bytearray()
+        while len(found) < size and (piece := self._rest or next(self._pieces, b"")):
+            room = size - len(found)
+            found += piece[:room]
+            self._rest = piece[room:]
+        return bytes(found)
+
+
+def find_region(pool: urllib3.PoolManager, bucket: Bucket) -> str | None:
+    """Return the region of a bucket whose settings name none.
+
+    Most stores take any. Amazon's does not, and tells everybody: to ask for the bucket's location takes a
+    right of its own (``s3:GetBucketLocation``), which a key for backups need not have.
+    """
+    host = urlsplit(bucket.endpoint).hostname or ""
+    if not host.endswith((".amazonaws.com", ".amazonaws.com.cn")):
+        return "us-east-1"
+    return ask_region(pool, bucket)
+
+
+def ask_region(pool: urllib3.PoolManager, bucket: Bucket) -> str | None:
+    """Return what the answer to any caller says; nothing where it says none."""
+    url = f"{bucket.endpoint.rstrip('/')}/{bucket.name}"
+    answer = pool.request("HEAD", url, redirect=False)
+    return answer.headers.get("x-amz-bucket-region")
+
+
+def _explain(error: urllib3.exceptions.HTTPError, terms: Terms) -> str:
+    text = str(getattr(error, "reason", None) or error)
+    if "certificate has expired" in text:
+        return "its certificate, or its authority's, has ended: renew it there"
+    if "CERTIFICATE_VERIFY_FAILED" in text:
+        return f"its certificate is not trusted: set {terms.authority}"
+    return f"no answer: {LOOK} ({text})"
+
+
+def _format(moment: datetime | None) -> str:
+    return f"{moment:%Y-%m-%d %H:%M:%S} UTC" if moment else ""

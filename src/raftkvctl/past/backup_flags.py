@@ -1,0 +1,42 @@
+"""Flags that name a backup. This module loads fast, because ``get`` declares them too."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+
+
+def parse_source(text: str) -> Path | str:
+    """Return the URL of a repository as it is, and anything else as a path."""
+    return text if "://" in text else Path(text)
+
+
+def add_key_flags(command: argparse.ArgumentParser, *, writes: bool = False) -> None:
+    """Declare the key of a repository."""
+    command.add_argument(
+        "--encryption-key-file", default=None, metavar="FILE",
+        help="file with the key of an encrypted repository; also ETCDCTL_ENCRYPTION_KEY_FILE",
+    )  # fmt: skip
+    if writes:
+        command.add_argument(
+            "--new-key", action="store_true",
+            help="write although the repository's newest backup has another key",
+        )  # fmt: skip
+
+
+def add_backup_flags(command: argparse.ArgumentParser) -> None:
+    """Declare the backup from which a command reads keys."""
+    command.add_argument(
+        "--backup", type=parse_source, default=None, metavar="FILE|URL",
+        help="read from a snapshot file, or from a repository at s3://… or file://…",
+    )  # fmt: skip
+    add_key_flags(command)
+
+
+def add_get_flags(command: argparse.ArgumentParser) -> None:
+    """Declare the flags with which ``get`` reads a backup."""
+    add_backup_flags(command)
+    command.add_argument(
+        "--time", default=None, metavar="TIME",
+        help="with --backup URL: read the state when this second began, UTC unless it has an offset",
+    )  # fmt: skip
