@@ -91,7 +91,7 @@ class ControlPlane:
 def find_raft_leader(juju):
     members = json.loads(juju.run("etcd/leader", "members").results["members"])
     (name,) = (member["name"] for member in members if member["role"] == "leader")
-    return name.replace("_", "/")
+    return name.replace("etcd", "etcd/")
 
 
 def test_kubernetes_outlives_a_leader_crash_and_a_restore(juju, keys, tmp_path):
