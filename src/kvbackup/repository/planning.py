@@ -82,6 +82,17 @@ def choose_latest(continued: Sequence[Restorable], terms: Terms) -> Restorable:
     return next((one for one in cluster if not one.ended_s), cluster[0])
 
 
+def find_snapshot_at(continued: Sequence[Restorable], point: Point) -> str:
+    """Return a snapshot of exactly a point's revision: the named one, or one of the latest history."""
+    for one in continued:
+        base = one.base
+        is_latest = base.cluster == continued[0].base.cluster and not one.ended_s
+        is_meant = base.snapshot_id == point.snapshot_id if point.snapshot_id else is_latest
+        if is_meant and base.revision == base.last_revision == point.revision:
+            return base.snapshot_id
+    return ""
+
+
 def _is_before(base: Base, point: Point) -> bool:
     """Whether a snapshot's revision and time are not later than those of a point."""
     is_later = 0 < point.revision < base.last_revision

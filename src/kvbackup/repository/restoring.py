@@ -67,6 +67,13 @@ class Restorer:
             return one
         raise planning.refuse_point(terms)
 
+    def find_snapshot_at(self, point: Point, retention: Retention = NEWEST) -> str:
+        """Return a snapshot that is the state at a point without any changes; empty if there is none."""
+        if point.second or not point.revision:
+            return "" if point.second else point.snapshot_id
+        continued = self._repository.list_continued(retention, point.snapshot_id)
+        return planning.find_snapshot_at(continued, point)
+
     def list_gaps(self, continued: Sequence[Restorable], base: Base) -> list[Gap]:
         """Return the times after a snapshot that cannot be restored because of a rebuild.
 

@@ -356,7 +356,10 @@ class _Pool(urllib3.PoolManager):
             options["body"] = [
                 view[at : at + SEND_BYTES] for at in range(0, len(body), SEND_BYTES)
             ]
-        return super().urlopen(method, url, *given, **options)
+        answer = super().urlopen(method, url, *given, **options)
+        if answer.headers.get("Content-Type", "").startswith("text/xml"):
+            answer.headers["Content-Type"] = "application/xml"  # `minio` reads no other error
+        return answer
 
 
 class _ProxiedPool(_Pool, urllib3.ProxyManager):

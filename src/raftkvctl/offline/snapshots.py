@@ -293,7 +293,7 @@ def _open_source(
     """Give the database that a command names, and the changes after it. ``near`` has room for copies."""
     from kvbackup.repository.planning import Point  # noqa: PLC0415 - takes a while
     from kvbackup.snapshot_files import is_packed_file  # noqa: PLC0415
-    from raftkvctl.past.repositories import open_backup  # noqa: PLC0415
+    from raftkvctl.past.repositories import demand_file, open_backup  # noqa: PLC0415
 
     source: Path | str = arguments.file
     if isinstance(source, str):
@@ -305,6 +305,7 @@ def _open_source(
         with open_backup(source, point, arguments, near) as backup:
             yield backup.database, backup.continuation
         return
+    demand_file(source)
     continuation = archived.read_flags(arguments)
     if source.is_file() and is_packed_file(source):
         with open_backup(source, Point(), arguments, near) as backup:

@@ -24,7 +24,7 @@ from raftkv.snapshot.replay import follow
 from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkvctl.options import UsageError
 from raftkvctl.past.archived import read_time
-from raftkvctl.past.repositories import Backup, open_backup
+from raftkvctl.past.repositories import Backup, demand_file, open_backup
 from raftkvctl.progress import with_progress
 
 _SORT_FIELDS: Final = ("key", "version", "create_revision", "mod_revision", "value")
@@ -110,8 +110,8 @@ def open_past(
     source: Path | str = arguments.backup
     if isinstance(source, Path) and point.second:
         raise UsageError("a snapshot file has no times: name a revision, or a repository")
-    if isinstance(source, Path) and source.is_dir():
-        raise UsageError(f"{source} is a folder: name a repository as file://{source.resolve()}")
+    if isinstance(source, Path):
+        demand_file(source)
     with (
         open_backup(source, point, arguments) as backup,
         closing(sqlite3.connect(backup.scratch / "keys")) as table,

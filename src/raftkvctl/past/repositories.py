@@ -77,6 +77,13 @@ def read_key(arguments: argparse.Namespace) -> str:
     return key
 
 
+def demand_file(source: Path) -> None:
+    if source.is_dir():
+        raise BackupError(
+            f"{source} is a directory: name a repository as file://{source.resolve()}"
+        )
+
+
 def locate(url: str) -> Location:
     return open_url(url, os.environ, TERMS)
 
@@ -167,9 +174,9 @@ def _download(
             urls = ", ".join(location.root + one for one in folders)
             raise UsageError(f"there are several repositories: name one of {urls}")
     restorer = Restorer(open_folder(location, folder, key))
-    if point.snapshot_id and not point.second and not point.revision:
-        restorer.fetch_snapshot(point.snapshot_id, packed)
-        return location.root + point.snapshot_id, 0
+    if alone := restorer.find_snapshot_at(point, CATALOGUED):
+        restorer.fetch_snapshot(alone, packed)
+        return location.root + alone, 0
     chosen = restorer.choose(point, CATALOGUED)
     say(f"Reading {location.root}{chosen.base.snapshot_id}")
     restorer.fetch_snapshot(chosen.base.snapshot_id, packed)

@@ -267,6 +267,8 @@ def test_saving_with_a_count_deletes_what_has_expired(operator):
     assert len(operator.repository.list_snapshots()) == 2
     assert sorted(operator.list_segments()) == [revision - 1, revision]
     operator.run("snapshot", "save", operator.url, "--recovery-window=1d")
+    verified = operator.run("snapshot", "verify", operator.url, "--to-revision", revision)
+    assert verified == f"Revision {revision} can be restored\n", "no changes follow that snapshot"
     assert operator.restore(operator.url) == operator.digest(revision)
 
 

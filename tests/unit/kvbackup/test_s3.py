@@ -163,6 +163,18 @@ def test_each_refusal_has_its_remedy(archive, status, code, remedy):
     assert remedy in text
 
 
+def test_a_refusal_may_come_as_text_xml():
+    """rclone sends it so."""
+
+    class Rclone(Answers):
+        def do_GET(self):
+            body = b"<Error><Code>SignatureDoesNotMatch</Code></Error>"
+            self.answer(403, body, **{"Content-Type": "text/xml; charset=utf-8"})
+
+    with serving(Rclone) as endpoint:
+        assert "the secret key is wrong" in find_problem(endpoint)
+
+
 def find_problem(endpoint: str) -> str:
     return open_s3(Bucket("backups", "a", "s", endpoint)).find_problem()
 
