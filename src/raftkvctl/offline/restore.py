@@ -45,6 +45,7 @@ from raftkvctl.options import UsageError
 from raftkvctl.past.archived import Continuation
 from raftkvctl.progress import Progress, with_progress
 
+COMMIT_BYTES: Final = 32 << 20
 _OWN_V2: Final = (etcd_form.OWN_V2, etcd_form.OWN_V2_AUTH)
 
 
@@ -302,16 +303,25 @@ class _NoRows:
 
 
 class _SummedRows:
-    """Passes rows on, and keeps a checksum of all (``RowWriter``)."""
+    """Passes rows on, and keeps a checksum of all (``RowWriter``).
 
-    def __init__(self, writer: RowWriter) -> None:
+    It commits now and then, because LMDB holds a transaction's pages in memory. The directory is not a
+    member's until it is whole.
+    """
+
+    def __init__(self, writer: Environment) -> None:
         self._writer = writer
+        self._uncommitted_bytes = 0
         self.checksum = 0
 
     def append_rows(self, table: Table, rows: list[tuple[bytes, bytes]]) -> None:
         for key, row in rows:
             self.checksum = crc32c(row, crc32c(key, self.checksum))
         self._writer.append_rows(table, rows)
+        self._uncommitted_bytes += sum(len(row) for _, row in rows)
+        if self._uncommitted_bytes >= COMMIT_BYTES:
+            self._writer.commit()
+            self._uncommitted_bytes = 0
 
     def write_rows(self, rows: list[RowWrite]) -> None:
         for _, key, row in rows:

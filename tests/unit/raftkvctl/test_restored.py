@@ -16,6 +16,8 @@ import pytest
 
 from etcdwire.hot import encode_key_value
 from etcdwire.protobuf import encode
+from raftkv.backend.environment import Environment
+from raftkv.backend.schema import Table
 from raftkv.bbolt.writer import write_database
 from raftkv.log.wal import read_log
 from raftkv.server.disks.data_dir import (
@@ -327,3 +329,27 @@ def test_no_url_stands_twice_in_a_restored_cluster(tmp_path: Path, other: str) -
     target = restore.Target("default", tmp_path / "data", None, cluster, "token", URL)
     with pytest.raises(UsageError, match="duplicate URL"):
         restore.restore(write_snapshot(tmp_path / "snapshot", b"1"), target, skip_hash_check=True)
+
+
+def test_a_restore_that_commits_in_between_makes_the_same_store(tmp_path, monkeypatch):
+    rows = [
+        (form.encode_revision(n), encode_key_value(b"%d" % n, n, n, 1, b"v", 0))
+        for n in range(2, 2500)
+    ]
+    with (tmp_path / "snapshot").open("wb") as file:
+        write_database(file, [(form.KEY, rows)])
+    stores = []
+    for commit_bytes in (1, 1 << 30):
+        monkeypatch.setattr(restore, "COMMIT_BYTES", commit_bytes)
+        data_dir = tmp_path / str(commit_bytes)
+        target = restore.Target("default", data_dir, None, f"default={URL}", "token", URL)
+        restore.restore(tmp_path / "snapshot", target, skip_hash_check=True)
+        with (
+            contextlib.closing(
+                Environment(data_dir / "member/store", readonly=True)
+            ) as environment,
+            contextlib.closing(environment.view()) as view,
+        ):
+            stores.append([list(view.scan(table)) for table in (Table.META, Table.ROWS)])
+    assert stores[0] == stores[1]
+    assert len(stores[0][1]) == len(rows)
