@@ -10,8 +10,9 @@ import argparse
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 
 from tests.simulation.clusters.cluster import SeedReport
 from tests.simulation.clusters.mutants import MUTANTS
@@ -26,6 +27,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
     parser.add_argument("--seed", type=int, default=1, help="the first one")
     parser.add_argument("--mutant", choices=MUTANTS, help="plant this bug; stop at the first find")
+    parser.add_argument("--without-repeats", action="store_true", help="as for recorded seeds")
     parser.add_argument("--list-mutants", action="store_true")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--quiet", action="store_true", help="progress instead of a line per seed")
@@ -38,13 +40,16 @@ def main() -> int:
     failures: list[Failure] = []
     simulated_s = 0.0
     shown = began
-    for count, outcome in enumerate(_run_all(seeds, arguments.mutant, arguments.jobs), 1):
+    run = partial(run_seed, mutant=arguments.mutant, repeats=not arguments.without_repeats)
+    for count, outcome in enumerate(_run_all(seeds, run, arguments.jobs), 1):
         if arguments.quiet and time.monotonic() - shown >= PROGRESS_S:
             shown = time.monotonic()
             print(f"{count} of {len(seeds)} seeds", flush=True)
         if isinstance(outcome, Failure):
             failures.append(outcome)
-            _print_failure(outcome, arguments.mutant)
+            _print_failure(
+                outcome, arguments.mutant, " --without-repeats" * arguments.without_repeats
+            )
             if arguments.mutant:
                 break
         else:
@@ -61,14 +66,16 @@ def main() -> int:
     return 1 if failures else 0
 
 
-def _run_all(seeds: range, mutant: str | None, jobs: int) -> Iterator[SeedReport | Failure]:
+def _run_all(
+    seeds: range, run: Callable[[int], SeedReport | Failure], jobs: int
+) -> Iterator[SeedReport | Failure]:
     if jobs <= 1 or len(seeds) == 1:
         for seed in seeds:
-            yield run_seed(seed, mutant)
+            yield run(seed)
         return
     with ProcessPoolExecutor(jobs) as pool:
         try:
-            yield from pool.map(run_seed, seeds, [mutant] * len(seeds), chunksize=1)
+            yield from pool.map(run, seeds, chunksize=1)
         finally:
             pool.shutdown(cancel_futures=True)
 
@@ -83,11 +90,11 @@ def _print_report(report: SeedReport) -> None:
     )
 
 
-def _print_failure(failure: Failure, mutant: str | None) -> None:
+def _print_failure(failure: Failure, mutant: str | None, flags: str) -> None:
     print("\n".join(failure.timeline))
     print(f"seed {failure.seed:6}  trace {failure.trace_hash}  FAILED: {failure.reason}")
     planted = f" --mutant {mutant}" if mutant else ""
-    print(f"again: ./run simulate --seeds 1 --seed {failure.seed}{planted}", flush=True)
+    print(f"again: ./run simulate --seeds 1 --seed {failure.seed}{planted}{flags}", flush=True)
 
 
 def _conclude_mutant(mutant: str, failures: list[Failure], first_seed: int) -> None:

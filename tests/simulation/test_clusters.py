@@ -55,7 +55,9 @@ FOUND_BY = {
     "vote-not-persisted": 15,
     "vote-without-log-check": 3,
 }
-"""A seed that finds each planted bug. If it no longer does, one of the first ``SEARCHED`` must."""
+"""A seed that finds each planted bug ``without_repeats``. If it no longer does, one of the first
+``SEARCHED`` must.
+"""
 SEARCHED = 300
 TOO_RARE = {"checkpoint-under-way-ignored", "vote-request-before-fsync"}
 """See docs/explanation/simulation.md."""
@@ -78,14 +80,15 @@ def test_seeds(first: int) -> None:
 
 
 @pytest.mark.parametrize("seed", _REGRESSIONS)
-def test_regression(seed: int) -> None:
-    _check(run_seed(seed))
+@pytest.mark.parametrize("repeats", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_regression(seed: int, *, repeats: bool) -> None:
+    _check(run_seed(seed, repeats=repeats))
 
 
 @pytest.mark.parametrize("mutant", sorted(FOUND_BY))
 def test_planted_bug_is_found(mutant: str) -> None:
-    for seed in (FOUND_BY[mutant], *range(1, SEARCHED + 1)):
-        outcome = run_seed(seed, mutant)
+    for attempt, seed in enumerate((FOUND_BY[mutant], *range(1, SEARCHED + 1))):
+        outcome = run_seed(seed, mutant, repeats=attempt > 0)
         if isinstance(outcome, Failure):
             assert "DID NOT REPEAT" not in outcome.reason
             assert outcome.timeline

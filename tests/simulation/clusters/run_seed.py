@@ -10,6 +10,7 @@ from raftkv.raft.errors import InvariantViolated
 from tests.kit.shrunken_limits import shrunken_limits
 from tests.simulation.clusters.cluster import Cluster, SeedReport
 from tests.simulation.clusters.mutants import DISK_MUTANTS, planted
+from tests.simulation.clusters.without_repeats import without_repeats
 from tests.simulation.clusters.world import Violation, World
 
 TIMELINE_LINES_MAX = 400
@@ -25,8 +26,13 @@ class Failure:
     trace_hash: str
 
 
-def run_seed(seed: int, mutant: str | None = None) -> SeedReport | Failure:
+def run_seed(
+    seed: int, mutant: str | None = None, *, repeats: bool = True
+) -> SeedReport | Failure:
     """Run a seed; when it fails, run it again with the timeline on."""
+    if not repeats:
+        with without_repeats():
+            return run_seed(seed, mutant)
     try:
         return _run(World(seed), mutant)
     except (Violation, InvariantViolated, AssertionError) as first:

@@ -1,0 +1,34 @@
+"""Members that send nothing again to a new leader, as those of release 0.2.0.
+
+Each message draws random numbers. So a seed that was recorded with such members only replays with them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+import pytest
+
+from raftkv.replica import forwarding
+from raftkv.replica.inputs import AskLeases
+from raftkv.replica.step import Replica
+
+_ask_leader = Replica._ask_leader
+_take_ask_leases = Replica._take_ask_leases
+
+
+def _ask_once(self: Replica, asked: AskLeases) -> None:
+    before = set(self._leases.asked)
+    _take_ask_leases(self, asked)
+    for sequence in self._leases.asked.keys() - before:
+        _ask_leader(self, sequence)
+
+
+@contextlib.contextmanager
+def without_repeats() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(forwarding, "may_wait", lambda *_: False)
+        patch.setattr(Replica, "_ask_leader", lambda *_: None)
+        patch.setattr(Replica, "_take_ask_leases", _ask_once)
+        yield
