@@ -8,6 +8,7 @@ the ``src`` of another checkout, or of a build.
 from __future__ import annotations
 
 import argparse
+import itertools
 import signal
 import statistics
 import sys
@@ -17,7 +18,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
-from benchmarks.side_by_side import LOADS, Side, alternate  # noqa: E402
+from benchmarks.side_by_side import LOADS, Side, alternate, is_deployed  # noqa: E402
 from tests.kit.servers import SOURCES  # noqa: E402
 
 
@@ -29,7 +30,9 @@ def compare(other: Path, loads: list[str], size: int, rounds: int) -> None:
         try:
             for name, sources in (("other", str(other)), ("this", SOURCES)):
                 (work / name).mkdir()
-                sides[name] = Side("raftkv", size, work / name, sources)
+                sides[name] = Side(
+                    "raftkv", size, work / name, sources, is_deployed=is_deployed(loads[0])
+                )
                 sides[name].signal(signal.SIGSTOP)
             print(
                 "| members | load | this / other | p50 us | p99 us | CPU us |\n" + "|---" * 6 + "|"
@@ -71,7 +74,8 @@ def main() -> None:
         sys.exit(f"bench: no such load: {unknown[0]} (there are {', '.join(LOADS)})")
     if not (given.sources / "raftkv").is_dir():
         sys.exit(f"bench: {given.sources} holds no raftkv: give the src of another checkout")
-    compare(given.sources.resolve(), loads, given.members, given.rounds)
+    for _, some in itertools.groupby(loads, is_deployed):
+        compare(given.sources.resolve(), list(some), given.members, given.rounds)
 
 
 if __name__ == "__main__":

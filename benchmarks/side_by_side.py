@@ -30,6 +30,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks import deployed  # noqa: E402
 from benchmarks.keyed_load import make_request  # noqa: E402 - after the path
 from etcdwire import messages as m  # noqa: E402
 from etcdwire import messages_auth as ma  # noqa: E402
@@ -53,6 +54,7 @@ ENGINES = {"etcd": "newest" if command_of("newest") else "etcd", "raftkv": "raft
 KEYED = ("put", "txn", "keyed-range")
 """Loads of v3 with random keys, by ``keyed_load``; the others repeat one body, by h2load."""
 LOADS = [
+    *(f"deployed {kind} 8x8" for kind in ("put", "txn", "range")),
     *(
         f"v3 {kind} {shape}"
         for kind in ("put", "txn", "range")
@@ -128,15 +130,24 @@ class Side:
         directory: Path,
         sources: str = SOURCES,
         flags: Sequence[str] = (),
+        *,
+        is_deployed: bool = False,
     ) -> None:
-        certificate = Authority(directory, "servers").issue("server")
-        self.cluster = Cluster(engine, directory, size, [*FLAGS, *flags], sources, certificate)
+        self.authority = authority = Authority(directory, "servers")
+        if is_deployed:
+            flags = [*deployed.list_flags(authority, engine), *flags]
+        kind = deployed.DeployedCluster if is_deployed else Cluster
+        certificate = authority.issue("server")
+        self.cluster = kind(engine, directory, size, [*FLAGS, *flags], sources, certificate)
         self.cluster.__enter__()
         self.token = ""
         self.leader = self.find_leader()
         with Client([self.leader]) as client:
             for number in range(1000):
                 client.put(b"many/%06d" % number, VALUE)
+            self.credentials = deployed.add_user(client, authority) if is_deployed else ()
+        if is_deployed:
+            self.enable_auth()
         self.pids = [p.process.pid for p in self.cluster.members if p.process is not None]
 
     def find_leader(self) -> str:
@@ -199,12 +210,15 @@ def run_load(load: str, side: Side, work: Path) -> dict[str, Any]:
     """One measurement."""
     api, kind, *rest = load.split()
     address = side.leader.removeprefix("http://")
-    if api == "v3" and kind in KEYED:
+    if api == "deployed":
+        address = side.secure_leader.removeprefix("https://")
+    if api == "deployed" or (api == "v3" and kind in KEYED):
         connections, streams = rest[0].split("x")
         command = [
             sys.executable, str(ROOT / "benchmarks" / "keyed_load.py"), address,
             kind.removeprefix("keyed-"), f"--connections={connections}", f"--streams={streams}",
             f"--requests={REQUESTS[rest[0]]}",
+            *(["--tls", *map(str, side.credentials)] if api == "deployed" else []),
         ]  # fmt: skip
     elif api == "kubernetes":
         command = kubernetes_command(kind, rest[0], address)
@@ -298,9 +312,15 @@ def measure(load: str, side: Side, work: Path) -> dict[str, Any]:
 def compare(size: int, loads: list[str], rounds: int) -> list[dict[str, Any]]:
     """All loads on clusters of one size, each with the etcd that serves them."""
     of_v2 = [load for load in loads if load.startswith("v2")]
-    others = [load for load in loads if load not in of_v2]
-    rows = compare_with(ENGINES["etcd"], size, others, rounds) if others else []
-    return rows + (compare_with("etcd", size, of_v2, rounds) if of_v2 else [])
+    of_charm = [load for load in loads if is_deployed(load)]
+    others = [load for load in loads if load not in of_v2 + of_charm]
+    groups = (ENGINES["etcd"], of_charm), (ENGINES["etcd"], others), ("etcd", of_v2)
+    return [row for etcd, some in groups if some for row in compare_with(etcd, size, some, rounds)]
+
+
+def is_deployed(load: str) -> bool:
+    """Whether a load needs members as the charm sets them up."""
+    return load.startswith("deployed")
 
 
 def compare_with(reference: str, size: int, loads: list[str], rounds: int) -> list[dict[str, Any]]:
@@ -316,7 +336,9 @@ def compare_with(reference: str, size: int, loads: list[str], rounds: int) -> li
                 *((("workers", "raftkv", ("--workers=1",)),) if has_ceilings else ()),
             ):
                 (work / name).mkdir()
-                sides[name] = Side(engine, size, work / name, flags=flags)
+                sides[name] = Side(
+                    engine, size, work / name, flags=flags, is_deployed=is_deployed(loads[0])
+                )
                 sides[name].signal(signal.SIGSTOP)
             rows = [compare_one(load, size, sides, rounds, work) for load in loads]
         finally:
@@ -432,10 +454,16 @@ def describe_run() -> str:
         f"{dt.datetime.now(dt.timezone.utc):%Y-%m-%d}, etcd {version_of(ENGINES['etcd'])}, raftkvd interpreted "
         f"on {platform.python_implementation()} {platform.python_version()} "
         f"({sys.base_prefix}), {os.cpu_count()} cores ({processor}) shared by all members and the "
-        "load client, loopback, plain http but for the loads with TLS"
+        "load client, loopback, plain http but for deployed loads and those with TLS"
     )
 
 
+DEPLOYED = {
+    "deployed put 8x8": "writes, 64 at a time",
+    "deployed txn 8x8": "transactions, 64 at a time",
+    "deployed range 8x8": "reads, 64 at a time",
+}
+"""The first table."""
 SUMMARY = {
     "v3 put 1x1": "writes, one client",
     "v3 put 16x16": "writes, 256 at a time",
@@ -443,23 +471,26 @@ SUMMARY = {
     "watch 1000x10": "events to 1,000 watchers",
     "kubernetes update 16x16": "Kubernetes' updates, 256 at a time",
 }
-"""What the table begins with, for three members."""
+"""The second one."""
 
 
-def summarise(rows: list[dict[str, Any]]) -> list[str]:
+def summarise(rows: list[dict[str, Any]], title: str, texts: dict[str, str]) -> list[str]:
     """The loads that most readers look for, in words."""
-    lines = ["| with three members | etcd | raftkvd | ratio |", "|---|---|---|---|"]
+    lines = [f"| {title} | etcd | raftkvd | ratio |", "|---|---|---|---|"]
     found = {row["load"]: row for row in rows if row["members"] == 3}
     lines += [
         f"| {text} | {found[load]['etcd_rps']:,.0f}/s | {found[load]['raftkv_rps']:,.0f}/s "
         f"| {found[load]['ratio']:.1f} |"
-        for load, text in SUMMARY.items()
+        for load, text in texts.items()
         if load in found
     ]
     return lines
 
 
 HOW = f"""\
+Deployed loads have TLS for clients and peers, a user from a certificate who owns a prefix, and one worker per member of
+raftkvd; they take random keys.
+
 `CxM` is connections x gRPC streams in a closed loop; v3 put, txn and keyed-range take random ones of 10,000 keys (a
 client in Python), other v3, TLS and auth loads repeat one request (h2load); v2 (wrk, 1,000 random keys, beside the last
 etcd that serves it, 3.4) counts connections; watch is watchers x connections, in events. Kubernetes' loads are what its
@@ -528,7 +559,9 @@ def write_table(rows: list[dict[str, Any]], rounds: int) -> Path:
     lines = [
         "# Side by side with etcd",
         "",
-        *summarise(rows),
+        *summarise(rows, "three members as the charm deploys them", DEPLOYED),
+        "",
+        *summarise(rows, "three members without TLS and users", SUMMARY),
         "",
         where,
         "",
