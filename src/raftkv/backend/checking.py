@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
 from typing import Final
 
 from raftkv.backend import schema
@@ -13,6 +13,9 @@ from raftkv.backend.errors import CorruptionError
 from raftkv.backend.schema import Table
 
 _SLICE_ROWS: Final = 1 << 16
+_HELD_ROWS: Final = 32
+"""In memory at once; each may have megabytes."""
+_UNREADABLE: Final = "cannot read the store"
 _CONTENTS: Final = {
     Table.META: "metadata",
     Table.ROWS: "keys",
@@ -37,16 +40,35 @@ def check_tables(
         StorageError: the disk has failed.
     """
     corrections: Corrections = {}
-    with translating_errors("cannot read the store"):
+    with translating_errors(_UNREADABLE):
         checksums = Checksums.read(view)
         for table in tables:
             rows, count, total = view.scan(table), view.count(table), 0
             for done in range(0, count, _SLICE_ROWS):
                 tell(done, count)
                 total += sum_rows(table, islice(rows, _SLICE_ROWS))
-            difference = checksums.find_difference(table, total)
+            correction = _compare(checksums, table, total)
             if table in checksums.unknown:
-                corrections[table] = difference
-            elif difference:
-                raise CorruptionError(f"the stored {_CONTENTS[table]} differ from their checksum")
+                corrections[table] = correction
     return corrections
+
+
+def scan_checked(view: View, table: Table) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a table's rows, and check them after the last one; raises as ``check_tables`` does."""
+
+    def read_slices() -> Iterator[list[tuple[bytes, bytes]]]:
+        rows, total = view.scan(table), 0
+        with translating_errors(_UNREADABLE):
+            while some := list(islice(rows, _HELD_ROWS)):
+                total += sum_rows(table, some)
+                yield some
+            _compare(Checksums.read(view), table, total)
+
+    return chain.from_iterable(read_slices())
+
+
+def _compare(checksums: Checksums, table: Table, total: int) -> int:
+    difference = checksums.find_difference(table, total)
+    if difference and table not in checksums.unknown:
+        raise CorruptionError(f"the stored {_CONTENTS[table]} differ from their checksum")
+    return difference

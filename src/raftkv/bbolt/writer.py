@@ -16,7 +16,6 @@ from raftkv.bbolt.layout import (
     BRANCH_ELEMENT,
     BUCKET,
     CHECKSUM,
-    COUNT_MAX,
     FREELIST,
     IS_BUCKET,
     LEAF,
@@ -49,11 +48,11 @@ def write_database(file: BinaryIO, buckets: Iterable[tuple[bytes, Iterable[Row]]
         OSError: the disk refused.
     """
     writer = _Writer(file)
-    directory: list[tuple[bytes, bytes, int]] = []
+    directory: list[Row] = []
     for name, rows in buckets:
-        root = writer.write_tree((key, value, 0) for key, value in rows)
-        directory.append((name, BUCKET.pack(root, 0), IS_BUCKET))
-    root = writer.write_tree(directory)
+        root = writer.write_tree(rows, 0)
+        directory.append((name, BUCKET.pack(root, 0)))
+    root = writer.write_tree(directory, IS_BUCKET)
     freelist = writer.write_page(FREELIST, 0, b"")
     return writer.finish(root, freelist)
 
@@ -74,43 +73,41 @@ class _Writer:
         self._next_page += pages
         return page_id
 
-    def write_tree(self, rows: Iterable[tuple[bytes, bytes, int]]) -> int:
+    def write_tree(self, rows: Iterable[Row], flag: int) -> int:
         """Write one bucket's pages; the id of its root."""
-        level = self._write_leaves(rows)
+        level = self._write_leaves(rows, flag)
         while len(first := list(islice(level, 2))) > 1:
             level = self._write_branches(chain(first, level))
         return first[0][1]
 
-    def _write_leaves(self, rows: Iterable[tuple[bytes, bytes, int]]) -> Iterator[Child]:
-        keys: list[bytes] = []
-        values: list[bytes] = []
-        flags: list[int] = []
-        used = 0
+    def _write_leaves(self, rows: Iterable[Row], flag: int) -> Iterator[Child]:
+        pieces: list[bytes] = []  # keys and values in turn
+        fields: list[int] = []
+        room, element_bytes = _ROOM, LEAF_ELEMENT.size
         last = b""
-        for key, value, flag in rows:
+        for row in rows:
+            key, value = row
             if key <= last:
                 raise ValueError(f"key {key!r} does not follow {last!r}")
             last = key
-            size = LEAF_ELEMENT.size + len(key) + len(value)
-            if keys and (used + size > _ROOM or len(keys) == COUNT_MAX - 1):
-                yield keys[0], self._write_leaf(keys, values, flags)
-                keys, values, flags, used = [], [], [], 0
-            keys.append(key)
-            values.append(value)
-            flags.append(flag)
-            used += size
-        yield keys[0] if keys else b"", self._write_leaf(keys, values, flags)
+            key_bytes, value_bytes = len(key), len(value)
+            size = element_bytes + key_bytes + value_bytes
+            if size > room and pieces:
+                yield pieces[0], self._write_leaf(fields, pieces)
+                pieces, fields, room = [], [], _ROOM
+            pieces += row
+            fields += (flag, 0, key_bytes, value_bytes)
+            room -= size
+        yield pieces[0] if pieces else b"", self._write_leaf(fields, pieces)
 
-    def _write_leaf(self, keys: list[bytes], values: list[bytes], flags: list[int]) -> int:
-        count = len(keys)
-        position = count * LEAF_ELEMENT.size
-        fields: list[int] = []
-        pieces: list[bytes] = []
-        for key, value, flag in zip(keys, values, flags, strict=True):
-            fields += (flag, position, len(key), len(value))
-            pieces += (key, value)
-            position += len(key) + len(value) - LEAF_ELEMENT.size
-        content = struct.pack(f"<{4 * count}I", *fields) + b"".join(pieces)
+    def _write_leaf(self, fields: list[int], pieces: list[bytes]) -> int:
+        """``fields``: those of all elements, whose positions are filled in here."""
+        count, element_bytes = len(pieces) // 2, LEAF_ELEMENT.size
+        position = count * element_bytes
+        for at in range(1, len(fields), 4):
+            fields[at] = position
+            position += fields[at + 1] + fields[at + 2] - element_bytes
+        content = b"".join([struct.pack(f"<{len(fields)}I", *fields), *pieces])
         return self.write_page(LEAF, count, content)
 
     def _write_branches(self, children: Iterable[Child]) -> Iterator[Child]:

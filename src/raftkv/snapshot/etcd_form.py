@@ -34,14 +34,14 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from etcdwire import messages_auth as m
-from etcdwire.changes.rows import is_of_no_key, key_of
+from etcdwire.changes.rows import key_of
 from etcdwire.data_classes import changeable
 from etcdwire.hot import encode_field, encode_key_value, encode_tombstone
 from etcdwire.protobuf import DecodeError, Message, decode, encode, of
 from raftkv.auth.state import AuthState
 from raftkv.bbolt.reader import Database
 from raftkv.lease.lessor import TTL_MAX_S, Lessor
-from raftkv.store.mvcc import REVISION_END, SUB_BITS, main_revision
+from raftkv.store.mvcc import REVISION_END, SUB_BITS
 from raftkv.values import Membership
 
 KEY: Final = b"key"
@@ -126,13 +126,14 @@ def main_of(revision: bytes) -> int:
 
 def export_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Our rows (row id u64, KeyValue) as those of etcd's bucket ``key``."""
+    pack, number, shift = _REVISION.pack, int.from_bytes, SUB_BITS + 1
     for raw, row in rows:
-        row_id = int.from_bytes(raw, "big")
-        key = _REVISION.pack(main_revision(row_id), b"_", row_id >> 1 & _SUB_MASK)
+        row_id = number(raw, "big")
+        key = pack(row_id >> shift, b"_", row_id >> 1 & _SUB_MASK)
         if row_id & 1:
             yield key + _TOMBSTONE, _key_alone(row)
         else:
-            yield key, b"" if is_of_no_key(row) else row
+            yield key, row if row[1] else b""  # ``is_of_no_key``, without its call
 
 
 def _key_alone(row: bytes) -> bytes:

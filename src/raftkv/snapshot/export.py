@@ -16,10 +16,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
+from etcdwire.protobuf import DecodeError
 from raftkv.auth.state import AuthState
 from raftkv.auth.v2_state import is_v2_row
 from raftkv.backend import limits, schema
-from raftkv.backend.checking import check_tables
+from raftkv.backend.checking import check_tables, scan_checked
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
@@ -56,12 +57,18 @@ def export_file(store: Path, target: Path, *, is_checked: bool = True) -> int:
     """
     with reading(store) as view:
         if is_checked:
-            check_tables(view)
+            check_tables(view, set(schema.REPLICATED) - {Table.ROWS})
         standby = decode_standby_row(view.get(Table.META, schema.META_STANDBY) or b"")
         if standby.phase == Phase.COPYING:
             raise StorageError("this standby is being filled from its primary, try again later")
-        with sparing_file(target) as file:
-            return write_database(file, _buckets(view))
+        rows = scan_checked(view, Table.ROWS) if is_checked else view.scan(Table.ROWS)
+        try:
+            with sparing_file(target) as file:
+                return write_database(file, _buckets(view, rows))
+        except (ValueError, IndexError, DecodeError):
+            if is_checked:
+                check_tables(view)  # a damaged row may fail before its checksum is compared
+            raise
 
 
 @contextlib.contextmanager
@@ -115,7 +122,7 @@ def sparing_file(target: Path) -> BinaryIO:
     return io.BufferedWriter(_SparingFile(descriptor), WRITE_BYTES)
 
 
-def _buckets(view: View) -> list[tuple[bytes, Iterable[Row]]]:
+def _buckets(view: View, rows: Iterable[Row]) -> list[tuple[bytes, Iterable[Row]]]:
     """Every bucket that etcd 3.4 expects, and our own, by name."""
     number = schema.encode_number
     compacted = view.number(schema.META_COMPACT_REVISION)
@@ -137,7 +144,7 @@ def _buckets(view: View) -> list[tuple[bytes, Iterable[Row]]]:
     buckets: dict[bytes, Iterable[Row]] = {
         b"alarm": (),
         form.CLUSTER: [(form.CLUSTER_VERSION, b"3.4.0")],
-        form.KEY: form.export_rows(view.scan(Table.ROWS)),
+        form.KEY: form.export_rows(rows),
         form.LEASE: form.export_leases(Lessor.load(view.scan(Table.LEASES))),
         form.MEMBERS: members,
         form.MEMBERS_REMOVED: removed,

@@ -320,13 +320,18 @@ class Flushing:
                 self._machine.kv.use_view(self._files.view)
             done(error)
 
-        self._files.defragment(self._new_pace(), self._commit_now, ended)
+        is_busy = self._forget_pace.is_busy(self._loop.time())
+        self._files.defragment(self._new_pace(is_busy=is_busy), self._commit_now, ended)
 
     def _commit_now(self, then: Callable[[], None]) -> None:
         self._when_committed.append(then)
         self.flush(commit=True)
 
-    def _new_pace(self) -> Pace:
+    def _new_pace(self, *, is_busy: bool = True) -> Pace:
         return Pace(
-            0, lambda: self._replica.applied_index, BUSY_BATCHES_PER_S, COPY_BUSY_BYTES_PER_S
+            0,
+            lambda: self._replica.applied_index,
+            BUSY_BATCHES_PER_S,
+            COPY_BUSY_BYTES_PER_S,
+            is_busy=is_busy,
         )

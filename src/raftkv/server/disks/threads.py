@@ -519,7 +519,8 @@ class FlushThread(_Worker):
         if self._twin.is_complete:
             self._report(lambda: done(True))
         until = began + size / pace.read_bytes_per_s(began)
-        time.sleep(max(COPY_PAUSE_MIN_S, until - time.monotonic()))
+        least_s = COPY_PAUSE_MIN_S if pace.is_busy(began) else 0
+        time.sleep(max(least_s, until - time.monotonic()))
 
 
 def meta_rows(applied: int, term: int, state: bytes, machine: Machine) -> list[RowWrite]:

@@ -64,14 +64,19 @@ class Pace:
         read_applied_index: Callable[[], int],
         busy_batches_per_s: int = BUSY_BATCHES_PER_S,
         busy_bytes_per_s: int = BUSY_BYTES_PER_S,
+        *,
+        is_busy: bool = True,
     ) -> None:
-        """0 is no rate given; the index is that of the last applied batch of commands."""
+        """0 is no rate given; the index is that of the last applied batch of commands.
+
+        ``is_busy`` holds until the first judgement.
+        """
         self._given_bytes_per_s = given_bytes_per_s
         self._read_applied_index = read_applied_index
         self._busy_batches_per_s = busy_batches_per_s
         self._busy_bytes_per_s = busy_bytes_per_s
         self._noted: tuple[float, int] | None = None
-        self._is_busy = True
+        self._is_busy = is_busy
 
     def read_bytes_per_s(self, now_s: float) -> int:
         """The rate at this moment."""
@@ -80,7 +85,7 @@ class Pace:
         return self._busy_bytes_per_s if self.is_busy(now_s) else QUIET_BYTES_PER_S
 
     def is_busy(self, now_s: float) -> bool:
-        """Whether clients write, as far as is known: at first they do."""
+        """Whether clients write, as far as is known."""
         applied = self._read_applied_index()
         if self._noted is None:
             self._noted = now_s, applied

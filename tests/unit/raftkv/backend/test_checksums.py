@@ -68,10 +68,12 @@ def test_damage_still_shows_after_its_row_is_gone(store):
 
 
 @pytest.mark.parametrize("snapshot", [export_file, spool_file, spool_pages])
-def test_no_snapshot_is_made_of_damage(store, snapshot):
-    write_without_checksums(store, [(Table.ROWS, number(1), b"goof")])
+@pytest.mark.parametrize("row", [b"\x0a\x01j", b""], ids=["another key", "no row at all"])
+def test_no_snapshot_is_made_of_damage(tmp_path, snapshot, row):
+    write(tmp_path, [(Table.ROWS, number(2), b"\x0a\x01k")])
+    write_without_checksums(tmp_path, [(Table.ROWS, number(2), row)])
     with pytest.raises(CorruptionError, match="keys"):
-        snapshot(store, store / "snapshot")
+        snapshot(tmp_path, tmp_path / "snapshot")
 
 
 @pytest.mark.parametrize("spool", [spool_file, spool_pages])
