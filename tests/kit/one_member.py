@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
@@ -201,6 +201,10 @@ class OneMember:
         before, self.before_apply = self.before_apply, lambda: None
         before()
         waiter.applied(self.apply(command))
+
+    def propose_all(self, commands: Sequence[bytes], waiters: Sequence[ResultWaiter]) -> None:
+        for command, waiter in zip(commands, waiters, strict=True):
+            self.propose(command, waiter)
 
     def apply(self, command: bytes) -> object:
         self.applied_index = Index(self.applied_index + 1)

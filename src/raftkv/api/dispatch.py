@@ -2,7 +2,7 @@
 
 A transport decodes a request, finds its method in ``services`` and passes it here. The dispatcher
 counts and audits the call, checks for a leader, authorizes the caller and runs the handler. It turns
-every exception into the call's error.
+every exception into the call's error. ``batches`` takes many simple calls at once.
 
 A call ends alike on every transport: at its deadline, at a shutdown, when a message is too large, and
 when a malformed message follows valid ones, which are served first.
@@ -18,14 +18,14 @@ from typing import Final, Protocol
 
 from etcdwire.errors import NO_LEADER, STOPPED, ApiError, Code, internal_error
 from etcdwire.protobuf import DecodeError
-from raftkv.api.access import GuardedCall, Level, Method, admit, caller_of
+from raftkv.api.access import Caller, GuardedCall, Level, Method, admit, caller_of
 from raftkv.api.audit.calls import audit, audit_messages, sender_of
 from raftkv.api.audit.lines import NO_SENDER, PUT, Sender
 from raftkv.api.audit.puts import AuditedPut
 from raftkv.api.calls import Call, OutStream, StreamHandler, undecodable
 from raftkv.api.host import Host
 from raftkv.api.measures.counters import Outcome, TimedOutcome
-from raftkv.api.services import TXN_PATH, Streamed, Unary
+from raftkv.api.services import Streamed, Unary
 from raftkv.values import NO_MEMBER
 
 _LOG: Final = logging.getLogger("raftkv.api")
@@ -98,7 +98,7 @@ class Dispatcher:
             if host.leader_id == NO_MEMBER and _requires_leader(metadata):
                 call.fail(NO_LEADER)
             elif host.machine.auth.enabled:
-                caller = caller_of(metadata, self._client.common_name)
+                caller = self.find_caller(metadata)
                 GuardedCall(host, call, caller, served, message).run()
             else:
                 served.handler(host, call, message)
@@ -118,7 +118,7 @@ class Dispatcher:
                 stream.finish(NO_LEADER)
                 return None
             host.streams_needing_leader.add(stream)
-        caller = caller_of(metadata, self._client.common_name)
+        caller = self.find_caller(metadata)
         try:
             handler = method.open(host, stream, caller)
         except Exception as error:  # noqa: BLE001 - a bug fails this call, not the member
@@ -135,10 +135,14 @@ class Dispatcher:
             receive = audit_messages(host, receive, method.path, self.find_sender(metadata))
         return OpenCall(receive, requests)
 
+    def find_caller(self, metadata: Metadata) -> Caller:
+        """Return what a call says about who sent it."""
+        return caller_of(metadata, self._client.common_name)
+
     def find_sender(self, metadata: Metadata) -> Sender:
         """Return whom the audit log names; cached while calls carry the same metadata."""
         if metadata is not self._sender_metadata:
-            caller = caller_of(metadata, self._client.common_name)
+            caller = self.find_caller(metadata)
             self._sender = sender_of(self._host, caller, self._client.remote)
             self._sender_metadata = metadata if self._sender.find_again is None else None
         return self._sender
@@ -187,19 +191,3 @@ class _Requests:
     def half_close(self) -> None:
         if not self._is_refused:
             self.handler.half_close()
-
-
-def may_batch(host: Host, path: bytes) -> bool:
-    """Whether simple calls of a method need nothing from the dispatcher but counting.
-
-    Only then may a worker process submit many of them at once (``server.workers.gathered``).
-    """
-    machine, sink, counter = host.machine, host.audit, host.metrics.methods[path]
-    return not (
-        machine.auth.enabled
-        or machine.is_guarded
-        or host.leader_id == NO_MEMBER
-        or counter.to_time > 0
-        or counter.handling is not None
-        or (sink is not None and (sink.reads or path == TXN_PATH))
-    )

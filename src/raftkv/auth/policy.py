@@ -20,6 +20,7 @@ from collections.abc import Collection
 
 from etcdwire.errors import PERMISSION_DENIED
 from etcdwire.messages import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
+from etcdwire.usual_txn import RANGE, UsualTxn
 from raftkv.auth.rights import Rights
 
 
@@ -80,6 +81,21 @@ def check_txn(rights: Rights, request: TxnRequest) -> None:
                 check_delete(rights, operation.request_delete_range)
             elif operation.request_txn is not None:
                 stack.append(operation.request_txn)
+
+
+def may_run_usual_txn(rights: Rights, txn: UsualTxn) -> bool:
+    """Whether ``check_txn`` would pass a transaction of the usual shape."""
+    if rights.is_root:
+        return True
+    guards, success, failure, _ = txn
+    may_read, may_write = rights.read.has, rights.write.has
+    for guard in guards:
+        if not may_read(guard[0]):
+            return False
+    for tag, key, _, _ in success + failure:
+        if not (may_read(key) if tag == RANGE else may_write(key)):
+            return False
+    return True
 
 
 def check_lease_keys(rights: Rights, keys: Collection[bytes]) -> None:

@@ -47,8 +47,15 @@ class RangeSet:
             self._starts.append(start)
             self._ends.append(end)
 
+    def has(self, key: bytes) -> bool:
+        """Whether one key lies inside."""
+        at = bisect_right(self._starts, key) - 1
+        return at >= 0 and ((end := self._ends[at]) is None or key < end)
+
     def covers(self, key: bytes, range_end: bytes) -> bool:
         """Whether all of ``[key, range_end)`` lies inside; an empty range needs its first key."""
+        if not range_end:
+            return self.has(key)
         wanted = range_of(key, range_end) or (key, key + b"\0")
         at = bisect_right(self._starts, wanted[0]) - 1
         if at < 0:

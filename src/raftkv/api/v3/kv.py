@@ -53,7 +53,7 @@ from raftkv.store.txn import (
 
 PUT_COMMAND = bytes((CommandKind.PUT,))
 _DELETE_RANGE = bytes((CommandKind.DELETE_RANGE,))
-_TXN = bytes((CommandKind.TXN,))
+TXN_COMMAND = bytes((CommandKind.TXN,))
 _GROWS = Write.GROWS
 _EXPECTED_BYTES_MAX = 64 << 10
 """A longer transaction is decoded again when it is applied: thousands may be kept."""
@@ -135,14 +135,13 @@ def compact(host: Host, call: Call, data: bytes) -> None:
 
 def txn(host: Host, call: Call, data: bytes) -> None:
     """Txn; one that only reads does not go through the log."""
-    if call.identity is None:
-        if isinstance(call, AuditedRequest):
-            usual = call.usual
-        else:
-            usual = read_usual_txn(data, host.limits.max_txn_ops)
-        if usual is not None:
-            _propose_usual_txn(host, call, data, usual)
-            return
+    if isinstance(call, AuditedRequest):
+        usual = call.usual
+    else:
+        usual = read_usual_txn(data, host.limits.max_txn_ops)
+    if usual is not None:
+        _propose_usual_txn(host, call, data, usual)
+        return
     # What is so short cannot hold too many fields.
     is_short = len(data) <= wire_limits.TXN_BYTES_MAX
     try:
@@ -169,7 +168,7 @@ def txn(host: Host, call: Call, data: bytes) -> None:
             raise errors.COMPACTED.copy()
     if has_puts or has_deletes:
         check_write(host, _GROWS if has_puts else Write.OTHER)
-        command = _TXN + data
+        command = TXN_COMMAND + data
         if is_short:
             host.machine.expect(command, request)
         propose(host, call, command)
@@ -232,12 +231,19 @@ def _answer_reads(host: Host, client: int, request: TxnRequest, call: Call) -> N
 
 
 def _propose_usual_txn(host: Host, call: Call, data: bytes, usual: UsualTxn) -> None:
+    if call.identity is not None and not policy.may_run_usual_txn(call.identity.rights, usual):
+        raise errors.PERMISSION_DENIED.copy()
     _check_size(host, data)
     check_write(host, _GROWS if usual[3] else Write.OTHER)
-    command = _TXN + data
-    if len(data) <= _EXPECTED_BYTES_MAX:
-        host.machine.expect(command, usual)
+    command = TXN_COMMAND + data
+    expect_usual_txn(host, command, usual)
     propose(host, call, command)
+
+
+def expect_usual_txn(host: Host, command: bytes, usual: UsualTxn) -> None:
+    """Spare this member reading a transaction again when it applies it."""
+    if len(command) <= _EXPECTED_BYTES_MAX:
+        host.machine.expect(command, usual)
 
 
 def may_read_locally(operations: list[RequestOp]) -> bool:

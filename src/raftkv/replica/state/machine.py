@@ -88,7 +88,10 @@ _KEY_SPACE_KINDS: Final = frozenset(
 _PUT: Final = int(CommandKind.PUT)
 _V2: Final = int(CommandKind.V2)
 _TXN: Final = int(CommandKind.TXN)
-"""Reading these three from the enumeration takes as long as decoding a put does."""
+_AS_USER: Final = int(CommandKind.AS_USER)
+_V2_CHECKED: Final = int(CommandKind.V2_CHECKED)
+_PRIMARY: Final = Phase.PRIMARY
+"""Reading these from the enumeration takes as long as decoding a put does."""
 _LEASE_USERS: Final = frozenset({CommandKind.PUT, CommandKind.TXN, CommandKind.LEASE_REVOKE})
 _LEASE_KINDS: Final = frozenset(
     {
@@ -314,20 +317,20 @@ class Machine:
         every member, so the check still holds exactly while the revision is the same; otherwise
         nothing is done and the proposer checks again.
         """
-        if self.standby.phase != Phase.PRIMARY:
+        if self.standby.phase != _PRIMARY:
             refused = refuse_command(self.standby, command, self.tree.index)
             if refused is not None:
                 return refused
         kind = command[0]
         v2_auth = self.v2_auth
-        if kind == CommandKind.V2_CHECKED:
+        if kind == _V2_CHECKED:
             revision, command = decode_v2_checked(command)
             kind = command[0]
             if not v2_auth.enabled or revision != v2_auth.revision:
                 return AUTH_OLD_REVISION
         elif v2_auth.enabled and _inner_kind(command) in _V2_KINDS:
             return AUTH_OLD_REVISION  # proposed before v2 asked for users
-        elif kind == CommandKind.AS_USER:
+        elif kind == _AS_USER:
             name, revision, command = decode_as_user(command)
             kind = command[0]
             if self.auth.enabled:
@@ -351,9 +354,13 @@ class Machine:
         Else it could end a lease, or keep it from ending, under keys that are not its own. This
         depends on the keys of this moment, so it is not checked before.
         """
-        if kind == CommandKind.PUT:
+        if rights.is_root or (kind == _PUT and split_put(command, 1) is not None):
+            return True
+        if kind == _PUT:
             lease_ids = {decode_put(command[1:]).lease}
-        elif kind == CommandKind.TXN:
+        elif kind == _TXN and (usual := read_usual_txn(command[1:])) is not None:
+            lease_ids = {lease for _, _, _, lease in usual[1] + usual[2]}
+        elif kind == _TXN:
             lease_ids = leases_of(decode_logged_txn(command))
         else:
             lease_ids = {decode_revoke(command)}

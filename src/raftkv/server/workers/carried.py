@@ -10,7 +10,7 @@ from typing import Final
 from etcdwire.errors import internal_error
 from etcdwire.http.grpc import RESPONSE_HEADERS, TRAILERS_OK
 from etcdwire.http.http2_head import Head
-from raftkv.api.audit.lines import Sender
+from raftkv.api.dispatch import Dispatcher, Metadata
 from raftkv.api.host import Host
 from raftkv.api.pages.http import Feed, Headers, HttpReply, HttpRequest
 from raftkv.server.protocols.http2_calls import Http2Calls
@@ -157,9 +157,9 @@ class CarriedCalls:
             calls.on_too_large(stream_id, known.head, int.from_bytes(body, "little"))
         self.touch()
 
-    def find_sender(self, slot: int) -> Sender:
-        """Who sends requests with these headers."""
-        return self._calls.dispatcher.find_sender(self._heads[slot].head.headers)
+    def find_client(self, slot: int) -> tuple[Dispatcher, Metadata]:
+        """Who serves this connection's calls, and the headers in a slot."""
+        return self._calls.dispatcher, self._heads[slot].head.headers
 
     def postpone(self, work: Callable[[], None]) -> None:
         """Do this in the next turn; what comes meanwhile waits behind it."""

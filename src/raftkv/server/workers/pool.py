@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from etcdwire.data_classes import frozen
-from raftkv.api.audit.lines import NO_SENDER, Sender
+from raftkv.api.dispatch import Dispatcher, Metadata
 from raftkv.api.host import Host
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.process.python import list_module_command
@@ -23,7 +23,7 @@ from raftkv.server.sockets.listeners import Bound
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.carried import CarriedCalls, CarriedRequests
-from raftkv.server.workers.gathered import GatheredCalls
+from raftkv.server.workers.gathered import SHAPES, GatheredCalls
 from raftkv.server.workers.link import Link
 from raftkv.server.workers.settings import WorkerSettings
 
@@ -36,7 +36,6 @@ RETRY_S: Final = 0.01
 """After which a worker may have taken what it was handed."""
 RESTART_PAUSE_S: Final = 1.0
 """Before a worker takes the place of one that ended."""
-_GATHERED: Final = frozenset({f.PUTS, f.RANGES, f.LOCAL_RANGES, f.TXNS})
 _LOG: Final = logging.getLogger("raftkv.workers")
 
 
@@ -169,7 +168,7 @@ class _Worker:
         self._door, self._its_door = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.link = Link(pool.loop, pool.outbox, self._take, self._lost)
         self.connections: dict[int, CarriedCalls | CarriedRequests] = {}
-        self._gathered = GatheredCalls(pool.host, self.link, self._call_alone, self._find_sender)
+        self._gathered = GatheredCalls(pool.host, self.link, self._find_client)
         self.is_ready = False
         self._welcomed_count = 0
 
@@ -219,7 +218,7 @@ class _Worker:
                 except Exception:  # noqa: BLE001 - our bug: this client goes, the others stay
                     _LOG.exception("a frame of a client failed")
                     self.link.send(f.pack(f.ABORT, 0, connection, 0, 0))
-        elif kind in _GATHERED:
+        elif kind in SHAPES:
             self._gathered.take(kind, body)
         elif kind == f.OPENED:
             self._open(connection, *f.load_values(body))
@@ -239,14 +238,10 @@ class _Worker:
         metrics.worker_lag_s = max(metrics.worker_lag_s, lag_s)
         AcceptMetrics.delayed += refused
 
-    def _call_alone(self, connection: int, slot: int, request: int, message: bytes) -> None:
-        carried = self.connections.get(connection)
-        if carried is not None:
-            carried.take(f.CALL, slot, request, message)
-
-    def _find_sender(self, connection: int, slot: int) -> Sender:
-        carried = self.connections.get(connection)
-        return carried.find_sender(slot) if isinstance(carried, CarriedCalls) else NO_SENDER
+    def _find_client(self, connection: int, slot: int) -> tuple[Dispatcher, Metadata]:
+        carried = self.connections[connection]  # a worker sends its calls before its end
+        assert isinstance(carried, CarriedCalls)
+        return carried.find_client(slot)
 
     def _open(self, number: int, is_tls: bool, is_http2: bool, *names: str) -> None:  # noqa: FBT001
         pool, link = self._pool, self.link

@@ -264,6 +264,7 @@ class _Worker:
         """A connection is gone."""
         self._calls.pop(number, None)
         if self._relays.pop(number, None) is not None:
+            self._gathering.write()  # the member still knows who has sent them
             self._link.send(f.pack(f.CLOSED, 0, number, 0, 0))
 
     def _welcome(self) -> None:
