@@ -19,10 +19,11 @@ DATA = "/var/lib/etcd-charm/data"
 SERVICES = {"raftkv": "raftkvd", "etcd": "etcd-member"}
 STORES = {"raftkv": "member/store/data.mdb", "etcd": "member/snap/db"}
 VALUE = "a value that only this key has"
-CHANGE = (
-    "grep -boa 'only this key' {file} | cut -d: -f1 | "
-    "xargs -I@ sh -c 'printf X | dd of={file} bs=1 seek=@ conv=notrunc status=none'"
-)
+CHANGE = """for file in {files}; do
+    for offset in $(grep -boa 'only this key' "$file" | cut -d: -f1); do
+        printf X | dd of="$file" bs=1 seek="$offset" conv=notrunc status=none
+    done
+done"""
 
 
 class Cluster:
@@ -90,7 +91,7 @@ def writer(cluster):
 def test_a_changed_value_is_repaired(cluster, writer):
     cluster.keys.put("watched", VALUE)
     former = cluster.read_member("etcd/1")
-    cluster.tamper("etcd/1", CHANGE.format(file=cluster.store))
+    cluster.tamper("etcd/1", CHANGE.format(files=cluster.store))
     if cluster.engine == "etcd":  # it has no checksums
         cluster.wait_healthy()
         with pytest.raises(jubilant.TaskError, match="Replacing etcd1"):
@@ -103,9 +104,7 @@ def test_a_damaged_log_is_repaired(cluster, writer):
     cluster.keys.put("watched", VALUE)
     writer.wait_acknowledged(3, timeout_s=30)
     former = cluster.read_member("etcd/2")
-    cluster.tamper(
-        "etcd/2", "f=$(grep -la 'only this key' member/wal/*); " + CHANGE.format(file="'$f'")
-    )
+    cluster.tamper("etcd/2", CHANGE.format(files="member/wal/*.wal"))
     cluster.wait_replaced("etcd/2", former)
 
 
