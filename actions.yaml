@@ -1,69 +1,75 @@
 health:
   description: |
     Report the health of each member.
-    Results: `output`, with one line per member and the status message, and `healthy`. Fails if the
-    cluster is not healthy, or a member answers test requests with an internal error.
+    The action fails if the cluster is unhealthy, or if a member answers a test request with an
+    internal error. Results: `healthy`, and `output` with one line per member and the status message.
   additionalProperties: false
 generate-client-certificates:
   description: |
     Issue a client certificate for an operator.
-    It is written to etcd_client_credentials.tar.gz in the home of the user `ubuntu` (mode 0600; an
-    archive from before is renamed): client.crt, client.key, ca.crt, README.txt, and client.p12 for
-    browsers. Results: `path`, `cn`, `serial`, and `copy.cmd`, which fetches the archive.
+    The action writes etcd_client_credentials.tar.gz (mode 0600) to /home/ubuntu, and renames any
+    earlier archive. The archive contains client.crt, client.key, ca.crt, README.txt, and client.p12
+    for browsers. Results: `path`, `cn`, `serial`, and `copy.cmd`, a command that downloads the
+    archive.
   params:
     cn:
       type: [string, number]
       default: operator
-      description: Common name of the certificate, which is the name of its user.
+      description: The certificate's common name, which is also the user name.
     role:
       type: [string, number]
       default: all-keys
       description: |
-        `all-keys` reads and writes every key, and `read-all-keys` only reads. Any other role must
-        exist. It replaces the user's roles, for earlier certificates too.
+        The user's role. `all-keys` can read and write every key, and `read-all-keys` can only read.
+        Any other role must already exist. The role replaces the user's current roles, so it also
+        applies to the user's earlier certificates.
     validity-days:
       type: integer
       default: 365
-      description: For how long the certificate is valid.
+      description: Number of days until the certificate expires.
   additionalProperties: false
 package-client-credentials:
   description: |
-    Do the same as generate-client-certificates.
-    This is the former name of that action.
+    Issue a client certificate for an operator.
+    This is the former name of generate-client-certificates.
   params:
     cn:
       type: [string, number]
       default: operator
-      description: Common name of the certificate, which is the name of its user.
+      description: The certificate's common name, which is also the user name.
     role:
       type: [string, number]
       default: all-keys
       description: |
-        `all-keys` reads and writes every key, and `read-all-keys` only reads. Any other role must
-        exist. It replaces the user's roles, for earlier certificates too.
+        The user's role. `all-keys` can read and write every key, and `read-all-keys` can only read.
+        Any other role must already exist. The role replaces the user's current roles, so it also
+        applies to the user's earlier certificates.
     validity-days:
       type: integer
       default: 365
-      description: For how long the certificate is valid.
+      description: Number of days until the certificate expires.
   additionalProperties: false
 revoke-client-certificate:
   description: |
-    Revoke certificates of generate-client-certificates.
-    Run it on the leader. Every member refuses the certificates, and their user is deleted when it has
-    none left. Fails if there is no such certificate.
+    Revoke an operator's client certificates.
+    Run this action on the leader. All members then reject the certificates. A user with no
+    certificates left is deleted. The action fails if no certificate matches.
   params:
     cn:
       type: [string, number]
-      description: All certificates of this common name.
+      description: Revoke all certificates with this common name.
     serial:
       type: [string, number]
-      description: The one with this serial number, hexadecimal. With `cn`, only if it has that name.
+      description: |
+        Revoke the certificate with this hexadecimal serial number. If you also give `cn`, both must
+        match.
   additionalProperties: false
 list-certificates:
   description: |
     List the client certificates that have not expired.
-    The list includes revoked certificates, those of related applications, and those of a dropped CA.
-    Results: `output`, and `expires-in-days`, the time until this unit's first certificate expires.
+    The list includes revoked certificates, related applications, and certificates from a CA that is
+    no longer trusted. Results: `output`, and `expires-in-days`, the days until this unit or a user
+    first needs a new certificate.
   additionalProperties: false
 rotate-certificates:
   description: |
@@ -73,10 +79,11 @@ rotate-certificates:
 rotate-ca:
   description: |
     Replace one of the charm's own CAs.
-    Run it on the leader. First all units trust the new CA, then it issues certificates, then the old
-    one is dropped. The old client CA stays trusted until `drop-old`, because it signed the
-    certificates that you handed out. A client's `ca.crt` survives one rotation of the server CA, but
-    not a second. `juju status` shows the progress.
+    Run this action on the leader, and follow the progress in `juju status`. All units first trust the
+    new CA, then get certificates from it, and finally stop trusting the old one. The old client CA
+    stays trusted until you run the action with drop-old=true, because it signed your users'
+    certificates. A client's `ca.crt` stays valid through one rotation of the server CA, but not
+    through a second.
   params:
     plane:
       type: string
@@ -94,10 +101,9 @@ rotate-ca:
 snapshot:
   description: |
     Save a snapshot of the cluster's data.
-    It is written to etcd-snapshot-<time>.tar.gz on this unit. Results: `snapshot.path`,
-    `snapshot.sha256`, `snapshot.size` and `copy.cmd`. With a bucket related as `s3-parameters` it goes
-    there too, with the result `snapshot.id`. The result `warning` says if the member has no quorum. Large
-    data takes minutes: use --wait=30m.
+    The action writes etcd-snapshot-<time>.tar.gz on this unit, and uploads it if a bucket is related.
+    Results: `snapshot.path`, `snapshot.sha256`, `snapshot.size`, `copy.cmd`, and `snapshot.id` after
+    an upload. A `warning` appears if the member has no quorum. For a large database, add --wait=30m.
   params:
     target:
       type: string
@@ -107,30 +113,30 @@ snapshot:
 restore:
   description: |
     Replace the cluster's data with a snapshot.
-    The snapshot is the resource `snapshot`, a file on this unit, or one of the related bucket, from
-    where `time` or `revision` go to any point that list-snapshots calls restorable. Run the action on
-    the leader; the application may have any number of units. The snapshot is checked and
-    started once as a temporary member before anything stops. Then all members stop, this one
-    starts on the new data, and the others join it again. If the new data does not serve, the former
-    data comes back. Revisions continue above those that clients may have seen. Results: `restore.id`,
-    `restore.state`, `restore.revision`, and with a single unit `backup.path`. A `warning` names the
-    users whose roles change. Large data takes minutes: use --wait=30m.
+    Run this action on the leader. The source is the `snapshot` resource, a file on this unit, or the
+    related bucket. From the bucket, you can restore any time or revision that list-snapshots shows as
+    restorable. The charm first tests the snapshot in a temporary member. It then stops all members,
+    starts this one on the new data, and lets the others rejoin. If the new data fails to serve, the
+    charm puts the old data back. Revisions continue above any that clients may have seen. Results:
+    `restore.id`, `restore.state`, `restore.revision`, and `backup.path` if there is only one unit. A
+    `warning` lists users whose roles change. For a large database, add --wait=30m.
   params:
     path:
       type: string
-      description: A snapshot on this unit, instead of the resource.
+      description: Path of a snapshot on this unit, to use instead of the resource.
     id:
       type: string
-      description: A snapshot in the related bucket, as list-snapshots names it.
+      description: ID of a snapshot in the related bucket, as shown by list-snapshots.
     time:
       type: string
       description: |
-        Restore what was there when this second began, such as "2026-12-18 14:03:20". It is UTC unless
-        an offset such as +01:00 follows.
+        Restore the state at the start of this second, such as "2026-12-18 14:03:20". The time is UTC
+        unless you add an offset such as +01:00.
     revision:
       type: integer
       description: |
-        Restore what was there at this revision. With `time`, in the history that the cluster had then.
+        Restore the state at this revision. If an earlier restore made the number ambiguous, add
+        `time` to select the history.
     target:
       type: string
       default: /home/ubuntu
@@ -138,50 +144,49 @@ restore:
     skip-backup:
       type: boolean
       default: false
-      description: Do not archive the data as it was before.
+      description: Do not archive the old data.
     allow-revision-rollback:
       type: boolean
       default: false
-      description: |
-        Restore although revisions go back, with an etcd that cannot raise them.
+      description: Allow the revision to decrease. Needed with versions of etcd that cannot raise it.
     cancel:
       type: boolean
       default: false
       description: |
-        Give up a restore that still waits for members to stop; nothing is lost. After a restore that
-        failed, take its note out of the status.
+        Cancel a restore that is still waiting for members to stop. No data is lost. After a failed
+        restore, this clears the note from the status.
   additionalProperties: false
 list-snapshots:
   description: |
     List the snapshots on this unit and in the bucket.
-    The newest comes first. Those in the related bucket have an id. A long list ends with the number of
-    older snapshots that it leaves out; `count` includes them. The result `restorable` says to which
-    times and revisions `restore` can go by archived changes.
+    The newest snapshot comes first, and those in the bucket have an ID. A long list omits the oldest
+    snapshots, but `count` includes them. The result `restorable` shows the times and revisions
+    available for point-in-time recovery.
   params:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Directory of the archives. If it is not a directory, the result `warning` says so.
+      description: Directory to search for snapshots. A `warning` appears if it is not a directory.
   additionalProperties: false
 verify-snapshot:
   description: |
-    Check that a member starts on a snapshot.
-    The snapshot is the resource `snapshot`, a file on this unit, or one of the related bucket. The
-    member is thrown away afterwards. Results: `output`, `revision`. Large data takes minutes: use
-    --wait=30m.
+    Check that a member can start from a snapshot.
+    The source is the `snapshot` resource, a file on this unit, or the related bucket. The action
+    starts a temporary member and then deletes it. Results: `output`, `revision`. For a large
+    database, add --wait=30m.
   params:
     path:
       type: string
-      description: A snapshot on this unit, instead of the resource.
+      description: Path of a snapshot on this unit, to use instead of the resource.
     id:
       type: string
-      description: A snapshot in the related bucket, as list-snapshots names it.
+      description: ID of a snapshot in the related bucket, as shown by list-snapshots.
     time:
       type: string
-      description: What `restore` would bring back with the same time, which is UTC.
+      description: Verify the state that `restore` would recover for this time (UTC).
     revision:
       type: integer
-      description: The same by revision.
+      description: Verify the state that `restore` would recover for this revision.
   additionalProperties: false
 restore-drill:
   description: |
@@ -223,77 +228,79 @@ revert:
 status-detail:
   description: |
     List every condition behind the status.
-    Each has a code, a level, a message and a remedy. Results: `unit`, on the leader also
-    `app`, and both as `json`.
+    Each condition has a code, a level, a message and a remedy. Results: `unit`, `app` (on the leader
+    only), and `json` with both.
   additionalProperties: false
 members:
   description: |
     List the members of the cluster.
-    Results: `output`, with role, state, addresses and version, `cluster-id`, and `members` as JSON.
+    Results: `output` with each member's role, state, addresses and version, `cluster-id`, and
+    `members` as JSON.
   additionalProperties: false
 remove-member:
   description: |
     Remove a member that belongs to no unit.
-    That is for instance one that was added by hand. Refused for a unit that stays, and where the
-    members that answer would lose their majority.
+    Use this action for a member that was added by hand, for example. It refuses to remove the member
+    of a remaining unit, or to make a change that would lose the quorum.
   params:
     member:
       type: [string, number]
-      description: Its name or its id, as the action `members` shows them.
+      description: Name or ID of the member, as shown by the `members` action.
   required: [member]
   additionalProperties: false
 transfer-leadership:
   description: |
-    Hand Raft leadership to another member.
-    Without `to` the most caught-up member leads.
+    Transfer Raft leadership to another member.
+    By default, the most up-to-date member becomes the leader.
   params:
     to:
       type: [string, number]
-      description: Unit, member name or id that is to lead.
+      description: Unit name, member name or member ID of the new leader.
   additionalProperties: false
 compact:
   description: |
-    Delete the history of v3 below a revision.
+    Discard the v3 history before a revision.
     Results: `output`, `revision`.
   params:
     revision:
       type: integer
-      description: The revision; without it the present one.
+      description: The oldest revision to keep. Defaults to the current revision.
     physical:
       type: boolean
       default: false
-      description: Answer only when the space is free inside the database, where the engine can.
+      description: Wait until the space is free inside the database, if the engine supports that.
   additionalProperties: false
 defrag:
   description: |
-    Return free space in the database to the disk.
-    One member follows the other, the Raft leader last, each only while all are healthy. Large data
-    takes minutes: use --wait=30m.
+    Return free space in the database to the file system.
+    The action defragments one member at a time, and the Raft leader last. It continues only while all
+    members are healthy. For a large database, add --wait=30m.
   params:
     member:
       type: [string, number]
-      description: Only this one, by unit, name or id.
+      description: Defragment only this member. Give its unit name, member name or ID.
   additionalProperties: false
 alarm-list:
   description: |
-    List the alarms that are raised.
+    List the active alarms.
     Results: `count`, `output`.
   additionalProperties: false
 alarm-disarm:
   description: |
     Disarm all alarms.
-    NOSPACE comes back while there is no space.
+    A NOSPACE alarm returns if the database is still over its quota.
   additionalProperties: false
 check-consistency:
   description: |
     Compare the data of all members.
-    The action compares a hash over the data at one revision. Results: `consistent`, `revision`,
-    `hashes` as JSON. Fails if members differ, or if one does not answer.
+    The action compares each member's hash at the same revision. It fails if the hashes differ, or if
+    a member does not answer. The charm then repairs any member that differs from the majority.
+    Results: `consistent`, `revision`, and `hashes` as JSON.
   additionalProperties: false
 diagnose:
   description: |
-    Tell what was slow, and why.
-    Needs the engine `raftkv`, whose members keep a record of their last day.
+    Report when the cluster was slow, and why.
+    Requires the `raftkv` engine, which keeps performance samples for the last 24 hours.
   params:
     since:
       type: string
@@ -301,29 +308,31 @@ diagnose:
       description: How far to look back, such as 30m or 2h.
     at:
       type: string
-      description: Only around this time, such as "2026-12-18 02:10" (UTC).
+      description: Report only on the period around this time, such as "2026-12-18 02:10" (UTC).
   additionalProperties: false
 promote:
   description: |
-    Take over from the cluster that this one follows.
-    The other cluster stops taking writes first, so that nothing is lost. Results: `revision`, the last
-    one of the other cluster's data.
+    Promote this standby cluster to primary.
+    The old primary stops accepting writes first, so no data is lost. Results: `revision`, the last
+    revision copied from the old primary.
   params:
     force:
       type: boolean
       default: false
-      description: With the data that is here, because the other cluster is lost.
+      description: |
+        Promote without the old primary, because it is lost. Changes that were not yet replicated are
+        lost too.
   additionalProperties: false
 pause:
   description: |
-    Stop this unit's member until the action resume.
-    Use it for work on the machine. Leadership is handed over first. Refused unless all other members
-    are healthy, and none is about to leave or restart.
+    Stop this unit's member until you run resume.
+    Use this action before maintenance on the machine. A Raft leader transfers its leadership first.
+    The action fails if another member is unhealthy, or is about to leave or restart.
   params:
     force:
       type: boolean
       default: false
-      description: Stop it although other members are not healthy, or are no quorum.
+      description: Stop the member even if others are unhealthy, or the cluster would lose its quorum.
   additionalProperties: false
 resume:
   description: |
@@ -332,62 +341,64 @@ resume:
 debug:
   description: |
     Write a support bundle.
-    It is written to the home of the user `ubuntu`: status, members, settings, the engine's
-    configuration and log, disks and addresses; no keys and no values. Results: `path`, `copy.cmd`.
+    The action writes an archive to /home/ubuntu. It contains the status, members, options, disks and
+    addresses, and the engine's configuration and log. It contains no keys or values. Results: `path`,
+    `copy.cmd`.
   additionalProperties: false
 pre-refresh-check:
   description: |
     Check that the cluster is ready for an upgrade.
-    Run it on the leader. It fails while a member is unhealthy or another change is under way, and changes
-    nothing. Results: `result`, and the `rollback` command to keep at hand.
+    Run this action on the leader. It changes nothing. It fails if a member is unhealthy or another
+    operation is in progress. Results: `result`, and `rollback`, the command that undoes the upgrade.
   additionalProperties: false
 resume-refresh:
   description: |
     Continue a paused upgrade, or retry a failed one.
-    Run it on the leader.
+    Run this action on the leader.
   params:
     check-health-of-refreshed-units:
       type: boolean
       default: true
       description: |
-        With false, the rest of this upgrade runs without testing the new engine, and also without a
-        quorum. That can take the cluster down.
+        If false, the rest of this upgrade skips all checks of the new engine and of the quorum. That
+        can take the cluster down.
   additionalProperties: false
 rebuild-cluster:
   description: |
-    Recover a cluster that lost its quorum for good.
-    Run it on the leader. All units stop and compare the ends of their logs. The one with the most
-    recent log continues alone with all its data, and the others join it again, their former data set
-    aside. A unit that is in the model and does not answer is waited for: start its machine, or remove
-    the unit by force first. Refused while a quorum answers.
+    Recover a cluster that has permanently lost its quorum.
+    Run this action on the leader. All members stop, and the one with the most recent log starts a new
+    cluster from its data. The others set their data aside and join it. The rebuild waits for every
+    unit in the model, so first start or force-remove any unit that is down. The action fails if the
+    cluster still has a quorum.
   params:
     confirm:
       type: [string, number]
-      description: The id of the cluster; the refusal without it names it.
+      description: The cluster's ID. Run the action without this parameter to see it.
     cancel:
       type: boolean
       default: false
-      description: Give up a rebuild that still waits for units.
+      description: Cancel a rebuild that is still waiting for units.
   additionalProperties: false
 adopt-data:
   description: |
-    Found the cluster from the data on attached storage.
-    The data comes from another cluster. Only for the unit that is to found the cluster, and only
-    before there is one. Refused for data of the other engine. Large data takes minutes: use
+    Bootstrap the cluster from data on attached storage.
+    Use this action when the storage holds the data of another cluster with the same engine. It works
+    only on the bootstrapping unit, and only before the cluster exists. For a large database, add
     --wait=30m.
   params:
     confirm:
       type: boolean
       default: false
-      description: The data becomes this application's.
+      description: Confirm that this application takes over the data.
   additionalProperties: false
 bootstrap-again:
   description: |
-    Found an empty cluster when the founder is gone.
-    This unit, the leader, takes the place of the unit that was to found the cluster. Refused as long as
-    anything shows that the cluster exists.
+    Bootstrap an empty cluster after the first unit was lost.
+    Run this action on the leader, which replaces the unit that was chosen to bootstrap the cluster.
+    The action fails if there is any sign that the cluster exists.
   params:
     confirm:
       type: [string, number]
-      description: The token of the claim that is given up; the refusal without it names it.
+      description: |
+        The token of the abandoned bootstrap. Run the action without this parameter to see it.
   additionalProperties: false

@@ -3,46 +3,49 @@ options:
     type: string
     default: raftkv
     description: |
-      The engine that serves, chosen when the application is deployed: `raftkv`, which is part of
-      the charm, or `etcd`, from the resources `etcd` and `etcdctl`, else from the distribution's
-      packages. It cannot be changed later: restore a snapshot in another application.
+      The server to run. `raftkv` is built into the charm. `etcd` comes from the resources `etcd` and
+      `etcdctl`, or from the distribution's packages if none are attached. Set this option at
+      deployment. To change engines later, restore a snapshot into a new application.
   port:
     type: int
     default: 2379
-    description: Port for clients.
+    description: TCP port for client connections.
   management_port:
     type: int
     default: 2380
-    description: Port between members.
+    description: TCP port for peer connections between members.
   heartbeat_interval:
     type: int
     default: 100
-    description: Milliseconds between two heartbeats of the Raft leader, 10 to 5000.
+    description: Interval between the Raft leader's heartbeats, in milliseconds (10 to 5000).
   election_timeout:
     type: int
     default: 1000
     description: |
-      Milliseconds without a heartbeat until a member stands for election: at least five
-      heartbeats, at most 50000.
+      How long a member waits for a heartbeat before it starts an election, in milliseconds. It must
+      be at least five times `heartbeat_interval`, and at most 50000.
   snapshot_count:
     type: string
     default: auto
-    description: Log entries between two snapshots of the state, or `auto` (100000).
+    description: Number of log entries that trigger a Raft snapshot. `auto` means 100000.
   quota:
     type: string
     default: auto
     description: |
-      Size of the data at which a member refuses further writes, such as 8G, or `auto` (2G).
+      Maximum database size, such as 8G. The cluster rejects writes when a member reaches it. `auto`
+      means 2G.
   auto-compaction-mode:
     type: string
     default: periodic
-    description: What the retention counts, `periodic` (time) or `revision`.
+    description: |
+      How to interpret `auto-compaction-retention`. Use `periodic` for a duration, or `revision` for a
+      number of revisions.
   auto-compaction-retention:
     type: string
     default: 1h
     description: |
-      History of v3 that is kept: a duration such as 1h or 30m, or a number of revisions; 0 keeps
-      all. Older history is forgotten by itself.
+      How much v3 history to keep, as a duration (1h, 30m) or a number of revisions. Older history is
+      compacted automatically. 0 disables automatic compaction.
   early-compaction:
     type: boolean
     default: true
@@ -52,66 +55,66 @@ options:
   log-level:
     type: string
     default: info
-    description: One of debug, info, warn, error.
+    description: Lowest severity that the engine logs (debug, info, warn or error).
   audit-log:
     type: string
     default: "off"
     description: |
-      What each unit logs in /var/log/etcd/audit.log, a line of JSON for a request: `changes` (of
-      keys, users, roles and members, with who made them), `all` (reads, too) or `off`. Needs the
-      engine `raftkv`. A change restarts the members, one at a time.
+      Which requests each unit records as JSON lines in /var/log/etcd/audit.log. `changes` records who
+      changed keys, users, roles and members. `all` also records reads. `off` disables the log.
+      Requires the `raftkv` engine. Changing this option causes a rolling restart.
   bind_to_all_interfaces:
     type: boolean
     default: true
     description: |
-      Listen on every address of the machine. When false, only on the addresses of the spaces
-      that the endpoints `cluster`, `db` and `etcd-client` are bound to, and on loopback for clients.
+      Listen on all network interfaces. If false, members listen only on the addresses of the
+      `cluster`, `db` and `etcd-client` bindings. Clients can always connect on loopback.
   tls:
     type: boolean
     default: true
     description: |
-      Whether clients speak TLS. Members among themselves always do. A change is rolled through
-      the members; plain http has no certificates, so every client that reaches the port may do
-      anything.
+      Require TLS for client connections. Peer connections always use TLS. If false, anyone who can
+      reach the client port has full access. Changing this option causes a rolling restart.
   legacy-port:
     type: int
     default: 0
     description: |
-      A second port for clients in plain http, on loopback only, such as the old 4001; 0 for none.
+      Additional client port that serves plain HTTP on loopback only, such as 4001. 0 disables it.
   certificate-extra-sans:
     type: string
     default: ""
     description: |
-      Further host names and addresses for the servers' certificates, separated by commas;
-      `{unit}` stands for the unit's name, as in `{unit}.example.org`.
+      Comma-separated host names and IP addresses to add to the server certificates. The charm
+      replaces `{unit}` with the unit's name, as in `{unit}.example.org`.
   certificate-expiry-warning-days:
     type: int
     default: 21
-    description: How many days before a certificate expires the status starts to warn.
+    description: Show a warning in the status this many days before a certificate expires.
   network-profile:
     type: string
     default: lan
     description: |
-      Timing by distance: `lan` (100 and 1000 ms), `wan` (500 and 5000 ms), or `measured` from the
-      slowest round trip between two members. Own values of heartbeat_interval and
-      election_timeout win.
+      Preset for the heartbeat interval and election timeout. `lan` uses 100 and 1000 ms, and `wan`
+      uses 500 and 5000 ms. `measured` derives both from the slowest round trip between members.
+      Changing `heartbeat_interval` or `election_timeout` overrides the preset.
   leader-zone:
     type: string
     default: ""
     description: |
-      Availability zone whose members lead while all are healthy, such as the one that most writes come
-      from; empty for any.
+      Preferred availability zone for the Raft leader, such as the zone that sends most writes. The
+      charm moves leadership there while all members are healthy. Empty means no preference.
   snapshot-schedule:
     type: string
     default: ""
     description: |
-      When the Juju leader takes and verifies a snapshot: a systemd calendar event, such as `hourly` or
-      `*-*-* 03:00`, or `never`. Empty means `daily` while a bucket is related, and `never` otherwise.
-      Whatever the schedule, the charm takes a snapshot when the archived changes need a new base.
+      When the Juju leader takes and verifies a snapshot. Give a systemd calendar event, such as
+      `hourly` or `*-*-* 03:00`, or `never`. Empty means `daily` while a bucket is related, and
+      `never` otherwise. With any schedule, the charm also takes a snapshot when point-in-time
+      recovery needs a new starting point.
   snapshot-retention:
     type: int
     default: 7
-    description: How many scheduled snapshots are kept. `recovery-window` keeps more in the bucket.
+    description: Number of scheduled snapshots to keep. `recovery-window` can keep more in the bucket.
   recovery-window:
     type: string
     default: ""
@@ -124,54 +127,55 @@ options:
     type: boolean
     default: true
     description: |
-      Whether the Juju leader restores the newest backup from the bucket into a temporary member once a
-      week, and compares its keys with the cluster's.
+      Test the newest backup once a week. The Juju leader restores it from the bucket into a temporary
+      member, and compares its keys with the cluster's.
   archive-age:
     type: int
     default: 10
     description: |
-      How many seconds old a change may be before it is in the bucket related as `s3-parameters`, from
-      where the action `restore` goes back to any time; 0 archives no changes.
+      Maximum delay before a change is uploaded to the related bucket, in seconds. Point-in-time
+      recovery uses these archived changes. 0 disables archiving.
   snapshot-key:
     type: secret
     description: |
-      A secret with the field `key`, of 16 characters or more, that the application was granted:
-      snapshots in the related bucket are encrypted with it.
+      Juju secret with the key that encrypts backups in the related bucket. The secret needs a field
+      `key` of at least 16 characters. Grant the secret to the application.
   follow:
     type: secret
     description: |
-      A secret that names another cluster and holds credentials for it, and that the application
-      was granted. This cluster then copies the other one and follows every change, until the
-      action `promote`. Its fields: `endpoints`, `ca-certificate`, `certificate`, `private-key`,
-      `username` and `password`. Needs the engine `raftkv`.
+      Juju secret that makes this cluster a standby of another. The standby copies the primary and
+      replicates its changes until you run `promote`. The secret's fields are `endpoints`,
+      `ca-certificate`, `certificate`, `private-key`, `username` and `password`. Grant the secret to
+      the application. Requires the `raftkv` engine.
   memory-limit:
     type: string
     default: ""
     description: |
-      Most memory that the engine may take, such as 4G, before the system ends and restarts it;
-      empty for no limit. A lower limit reaches the members one at a time, with their restarts.
+      Maximum memory for the engine, such as 4G. systemd kills and restarts an engine that exceeds it.
+      Empty means no limit. A lower limit takes effect through a rolling restart.
   metrics-port:
     type: int
     default: 2381
     description: |
-      Port on loopback only where each unit shows its engine's metrics in plain http; 0 for none.
-      With `cos-agent` related, the next port shows the charm's own. A port that another option has
-      is skipped.
+      Loopback port that serves the engine's metrics over plain HTTP. 0 disables it. While `cos-agent`
+      is related, the next port serves the charm's metrics. The charm skips ports that other options
+      use.
   pause-after-unit-refresh:
     type: string
     default: none
     description: |
-      When an upgrade of the engine waits for the action `resume-refresh`: after the `first` unit, after
-      `all` units, or after `none`. An upgrade that fails its checks always stops.
+      When an engine upgrade pauses until you run `resume-refresh`. `first` pauses after the first
+      unit, `all` after every unit, and `none` never. An upgrade that fails its checks always stops.
   auth-enabled:
     type: boolean
     default: true
     description: |
-      Whether users and roles of v3 count. Each client certificate names its user. Without TLS
-      there are no certificates, and so no users.
+      Enable v3 authentication and role-based access control. The common name of a client's
+      certificate is its user name. Has no effect when `tls` is false.
   enable-v2:
     type: boolean
     default: false
     description: |
-      With the engine `etcd`, serve version 2 of the API although `auth-enabled`: it knows nothing
-      of users and roles of v3. The engine `raftkv` always serves it, to users with all keys.
+      Serve the v2 API from the `etcd` engine even when `auth-enabled` is true. In etcd, v2 requests
+      bypass v3 access control. The `raftkv` engine always serves v2, but only to users with access to
+      all keys.
