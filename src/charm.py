@@ -16,13 +16,13 @@ import ops
 
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.conditions import Level
-from etcd_charm.reconcile.actions.dispatch import Actions
+from etcd_charm.reconcile.actions.context import ActionContext
 from etcd_charm.reconcile.goal_state import GoalState, JujuGoalState
 from etcd_charm.reconcile.lifecycle import Teardown
 from etcd_charm.reconcile.loop import Reconciler
 from etcd_charm.reconcile.relations.credentials import remove_revision
-from etcd_charm.workload.engines.interface import Workload
-from etcd_charm.workload.executor import LocalWorkload
+from etcd_charm.workload.interfaces import Workload
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine.paths import Paths
 
 STATUSES = {
@@ -72,7 +72,7 @@ class EtcdCharm(ops.CharmBase):
         self._workload = self.make_workload()
         self._reconciler = Reconciler(self, self._workload, self.make_goal_state())
         self._teardown = Teardown(self._reconciler, self._workload)
-        self._actions = Actions(self, self._reconciler, self._workload)
+        self._action_context = ActionContext(self, self._reconciler, self._workload)
         self._observe_changes()
         self._observe_teardown()
         self.framework.observe(self.on.secret_remove, self._on_secret_remove)
@@ -85,8 +85,8 @@ class EtcdCharm(ops.CharmBase):
         framework.observe(self.on.collect_app_status, self._on_collect_app_status)
 
     def make_workload(self) -> Workload:
-        """Return the engine on this machine. Tests return a fake."""
-        return LocalWorkload(Paths(charm=Path(self.charm_dir)))
+        """Return this machine's workload. Tests return fakes."""
+        return open_workload(Paths(charm=Path(self.charm_dir)))
 
     def make_goal_state(self) -> GoalState:
         """Return what names the units. Tests return a fake."""
@@ -134,7 +134,9 @@ class EtcdCharm(ops.CharmBase):
             remove_revision(event.secret, event.revision)
 
     def _on_backup_job(self, event: ops.EventBase) -> None:
-        self._actions.run_job(Job(event.handle.kind))
+        from etcd_charm.reconcile.actions import dispatch  # noqa: PLC0415 - hooks need none of it
+
+        dispatch.run_job(self._action_context, Job(event.handle.kind))
 
     def _on_leaving(self, _event: ops.EventBase) -> None:
         self._teardown.leave()
@@ -146,7 +148,12 @@ class EtcdCharm(ops.CharmBase):
         self._teardown.remove()
 
     def _on_action(self, event: ops.ActionEvent) -> None:
-        self._actions.run(event)
+        """See `reconcile/actions/table.py` for the handlers."""
+        from etcd_charm.reconcile.actions import dispatch  # noqa: PLC0415 - hooks need none of it
+
+        name = ops.JujuContext.from_environ().action_name
+        assert name is not None
+        dispatch.run_action(self._action_context, name, event)
 
     def _on_collect_status(self, event: ops.CollectStatusEvent) -> None:
         report = self._reconciler.describe()

@@ -10,7 +10,15 @@ def render() -> dict[str, str]:
     parts = []
     for level in Level:
         codes = [code for code in Code if code.level is level]
-        rows = [(f"`{code}`", code.meaning, code.advice or "Nothing.") for code in codes]
+        rows = [(f"`{code}`", code.meaning, _render_remedy(code)) for code in codes]
         table = render_table(("Code", "Meaning", "What to do"), rows)
         parts.append(f"## {level.value.capitalize()}\n\n{table}")
     return {"statuses": "\n\n".join(parts)}
+
+
+def _render_remedy(code: Code) -> str:
+    if code.shows_remedy:
+        return (
+            "The status says: " + code.general_remedy.replace("<", "`<").replace(">", ">`") + "."
+        )
+    return code.general_remedy or "Nothing."

@@ -1,42 +1,33 @@
-"""What the charm knows of a unit that has just been made, with what a test changes."""
+"""Facts for tests of the charm's decisions. A test names a field without its group."""
 
+from dataclasses import fields, replace
 from typing import Any
 
 from etcd_charm.cluster.facts import Facts, UnitName
 from etcd_charm.cluster.settings import Settings
 
+GROUPS = ("record", "shown", "clients", "backups")
+NEW_UNIT = Facts(
+    unit=UnitName("etcd/0"),
+    settings=Settings(),
+    problems=(),
+    is_leader=False,
+    zone="",
+    has_peer_relation=True,
+    trust_awaited=(),
+    peers=(),
+    leavers=(),
+)
+
 
 def make_facts(**changes: Any) -> Facts:
-    fields: dict[str, Any] = {
-        "unit": UnitName("etcd/0"),
-        "settings": Settings(),
-        "problems": (),
-        "is_leader": False,
-        "zone": "",
-        "has_peer_relation": True,
-        "claim": None,
-        "cluster_id": "",
-        "leader_shown": "",
-        "restore": None,
-        "restore_failure": "",
-        "restore_shown": "",
-        "recorded_revision": 0,
-        "rebuild": None,
-        "rebuilt": None,
-        "rotation": None,
-        "rotated": None,
-        "rotation_shown": "",
-        "snapshot": None,
-        "access": "",
-        "client_trust": frozenset(),
-        "trust_awaited": (),
-        "authority_problem": "",
-        "snapshot_key_problem": "",
-        "round_trip_ms": 0,
-        "refresh": None,
-        "turn": None,
-        "turn_done": 0,
-        "peers": (),
-        "leavers": (),
-    }
-    return Facts(**{**fields, **changes})
+    return change_facts(NEW_UNIT, **changes)
+
+
+def change_facts(facts: Facts, **changes: Any) -> Facts:
+    for name in GROUPS:
+        group = getattr(facts, name)
+        own = {one.name: changes.pop(one.name) for one in fields(group) if one.name in changes}
+        if own:
+            changes[name] = replace(group, **own)
+    return replace(facts, **changes)

@@ -22,23 +22,50 @@ class Level(enum.Enum):
     ACTIVE = "active"
 
 
+class Shown(str):
+    """A remedy that the status line includes. `Code.report` fills in its `{names}`."""
+
+    __slots__ = ()
+
+
 class Code(enum.Enum):
-    """Each kind of condition, with its level, its meaning, and what an operator does about it."""
+    """Each kind of condition, with its level, its meaning and its one remedy."""
 
     NO_QUORUM = (
         Level.BLOCKED,
         "Fewer than a majority of the members answer. The cluster takes no writes.",
         "Start the missing machines. If they are lost, run `rebuild-cluster`.",
     )
-    DATA_LOST = (
+    DATA_LOST = (Level.BLOCKED, "No unit has usable data of the cluster.", Shown("run restore"))
+    BOOTSTRAP_LOST = (
         Level.BLOCKED,
-        "No unit has the cluster's data, or the data does not start.",
-        "Run `restore`, or `bootstrap-again` for an empty cluster.",
+        "The unit that bootstrapped the cluster, or its data, is gone before any other joined.",
+        Shown("restore a snapshot, or run the action bootstrap-again on the leader"),
     )
-    REPAIR_BLOCKED = (
+    ADOPTED_DATA_FAILS = (
         Level.BLOCKED,
-        "This member cannot use its data, and the charm cannot replace it safely.",
-        "Start the other members, free space, or replace the machine, as the message says.",
+        "The member does not start on the data that `adopt-data` took over.",
+        "Attach an engine that can read the data, or run `restore`.",
+    )
+    LOG_UNREADABLE = (
+        Level.BLOCKED,
+        "A rebuild waits for this unit's log, which may be the most recent.",
+        Shown("repair it, or move the files of {data} away to go on without it"),
+    )
+    REPAIR_NEEDS_MAJORITY = (
+        Level.BLOCKED,
+        "This member cannot use its data, and too few others are healthy to replace it.",
+        Shown("start the others; if they are lost or damaged, run rebuild-cluster or restore"),
+    )
+    REPAIR_NEEDS_SPACE = (
+        Level.BLOCKED,
+        "This member cannot use its data, and the disk has no room for a second copy.",
+        Shown("free space, or empty the data directory"),
+    )
+    REPAIRED_TOO_OFTEN = (
+        Level.BLOCKED,
+        "This member cannot use its data, after three repairs in a week.",
+        Shown("replace the machine with juju remove-unit {unit} and juju add-unit"),
     )
     WRITES_FAIL = (
         Level.BLOCKED,
@@ -47,58 +74,100 @@ class Code(enum.Enum):
     )
     DISK_FULL = (
         Level.BLOCKED,
-        "A disk of this unit is full, read-only or out of inodes.",
+        "The data disk is full, read-only or out of inodes.",
         "Free space, or attach larger storage. For a read-only disk, see `dmesg`.",
+    )
+    WRITE_FAILED = (
+        Level.BLOCKED,
+        "The charm cannot write its own files, because a disk is full or read-only.",
+        Shown("make room"),
     )
     ALARM = (
         Level.BLOCKED,
         "A member has raised `NOSPACE` or `CORRUPT`. The cluster refuses writes.",
-        "Run `alarm-list`, remove the cause, then run `alarm-disarm`.",
+        Shown("see the action alarm-list"),
     )
     INTERNAL_ERRORS = (
         Level.BLOCKED,
-        "A member answers requests with internal errors.",
-        "Read its journal. If this began with an upgrade, roll back.",
+        "A member answers requests with internal errors. If this began with an upgrade, roll back.",
+        Shown("see the journal of {unit}"),
     )
     UPGRADE_FAILED = (
         Level.BLOCKED,
-        "The new engine failed its checks on one unit, so the upgrade has stopped.",
-        "Roll back with the command in the status, or run `resume-refresh` to try again.",
+        "The new engine failed its checks on one unit, so the upgrade has stopped. `resume-refresh` tries again.",
+        Shown("{undo} with {command}"),
+    )
+    UPGRADE_IRREVERSIBLE = (
+        Level.BLOCKED,
+        "The new engine failed its checks after it had changed the data's format.",
+        Shown("upgrade to a corrected version, or restore a snapshot into a new application"),
     )
     UPGRADE_PAUSED = (
         Level.BLOCKED,
         "The upgrade waits after a unit because of `pause-after-unit-refresh`.",
-        "Check your applications, then run `resume-refresh` or roll back.",
+        Shown(
+            "check {unit}, then juju run {application}/leader resume-refresh, or {undo} with {command}"
+        ),
     )
     ENGINE_UNUSABLE = (
         Level.BLOCKED,
-        "The engine cannot be installed, or does not fit the cluster. A running member keeps its own.",
-        "Attach another resource.",
+        "The engine cannot be installed. A running member keeps its own.",
+        "Attach the resource that the message names.",
+    )
+    ENGINE_MISMATCH = (
+        Level.BLOCKED,
+        "The attached etcd does not fit the cluster's version or data.",
+        "Attach the version that the message names.",
+    )
+    ENGINE_REJECTS_CERTIFICATE = (
+        Level.BLOCKED,
+        "The new etcd cannot parse the certificate of a related application.",
+        "Have that application renew its certificate.",
     )
     WRONG_OPTION = (
         Level.BLOCKED,
         "An option has a value that cannot be used. Members keep their former settings.",
         "Correct or reset the option.",
     )
+    PORT_TAKEN = (
+        Level.BLOCKED,
+        "Another unit on this machine has opened one of the member's ports.",
+        "Change the option that the message names.",
+    )
     STORAGE_MISSING = (
         Level.BLOCKED,
         "The storage with this member's data is detached or not mounted.",
-        "Attach or mount it again.",
+        Shown("{reattach}, or remove the unit"),
+    )
+    STORAGE_NEEDED = (
+        Level.BLOCKED,
+        "The same, and the cluster has no quorum without this member.",
+        Shown("{reattach}; the cluster may need this data"),
     )
     STORAGE_UNUSABLE = (
         Level.BLOCKED,
-        "New storage cannot take the data. The member keeps serving from its present disk.",
-        "Attach empty storage that is large enough.",
+        "The data cannot be copied to new storage. The member keeps its present disk.",
+        "Check the storage, or attach other storage.",
+    )
+    STORAGE_TOO_SMALL = (
+        Level.BLOCKED,
+        "New storage has too little room for the data.",
+        Shown("attach larger storage"),
+    )
+    STORAGE_NOT_EMPTY = (
+        Level.BLOCKED,
+        "New storage already holds a member's data.",
+        Shown("detach it, or empty its folder `data`"),
     )
     FOREIGN_DATA = (
         Level.BLOCKED,
         "The first unit's storage holds the data of another cluster.",
-        "Run `adopt-data`, or attach empty storage.",
+        Shown("run the action adopt-data, or attach empty storage"),
     )
     LOCKED_OUT = (
         Level.BLOCKED,
         "The data has authentication enabled, and the charm cannot log in without TLS.",
-        "Set `tls=true`.",
+        Shown("set the option tls to true"),
     )
     CLOCK_WRONG = (
         Level.BLOCKED,
@@ -108,12 +177,14 @@ class Code(enum.Enum):
     MACHINE_TAKEN = (
         Level.BLOCKED,
         "Another unit of this charm runs on the same machine.",
-        "Remove this unit, and add one on another machine.",
+        Shown(
+            "juju remove-unit {unit}, then juju add-unit {application} on another machine or in a container"
+        ),
     )
     METRICS_UNAVAILABLE = (
         Level.BLOCKED,
-        "The charm cannot serve its metrics.",
-        "Free the port, or change `metrics-port`.",
+        "The charm cannot listen on the port for its metrics.",
+        Shown("choose another metrics-port"),
     )
     CLIENT_REFUSED = (
         Level.BLOCKED,
@@ -122,8 +193,18 @@ class Code(enum.Enum):
     )
     BACKUP_FAILING = (
         Level.BLOCKED,
-        "A scheduled snapshot failed, or snapshots do not reach the bucket.",
-        "Correct the bucket, `snapshot-key`, or what the message names.",
+        "A snapshot could not be taken, verified or restored.",
+        "Correct what the message names. The charm retries scheduled snapshots by itself.",
+    )
+    BUCKET_UNUSABLE = (
+        Level.BLOCKED,
+        "The related bucket cannot be reached, refuses the login, or is misconfigured.",
+        "Correct the S3 provider's options.",
+    )
+    SNAPSHOT_KEY_UNUSABLE = (
+        Level.BLOCKED,
+        "The secret in `snapshot-key` cannot be read, or has no usable key.",
+        "Grant or update the secret, as the message says.",
     )
     DRILL_FAILED = (
         Level.BLOCKED,
@@ -135,15 +216,15 @@ class Code(enum.Enum):
         "The option `follow` is set, but this cluster takes writes of its own.",
         "Reset the option.",
     )
+    PROMOTED = (
+        Level.BLOCKED,
+        "The option `follow` is still set after a promotion.",
+        Shown("reset the option; to follow another cluster, deploy a new application"),
+    )
     REPLACED = (
         Level.BLOCKED,
         "A standby has taken over. This cluster takes no writes.",
         "Remove the application, or let it follow the new primary.",
-    )
-    NEEDS_OPERATOR = (
-        Level.BLOCKED,
-        "The charm could not finish its work on this machine.",
-        "Do what the message says. The charm tries again every minute.",
     )
     UPGRADING = (
         Level.MAINTENANCE,
@@ -152,7 +233,11 @@ class Code(enum.Enum):
     )
     RESTORING = (Level.MAINTENANCE, "A snapshot is being restored.", "")
     REBUILDING = (Level.MAINTENANCE, "The cluster is being rebuilt from one member.", "")
-    PAUSED = (Level.MAINTENANCE, "The action `pause` has stopped this member.", "Run `resume`.")
+    PAUSED = (
+        Level.MAINTENANCE,
+        "The action `pause` has stopped this member.",
+        Shown("run the action resume"),
+    )
     LEAVING = (Level.MAINTENANCE, "The unit is being removed.", "")
     DEGRADED = (
         Level.WAITING,
@@ -171,13 +256,14 @@ class Code(enum.Enum):
         "The member is starting, or fails to start. The message has the engine's reason.",
         "If it lasts, read the member's journal.",
     )
-    STANDBY_BEHIND = (
+    STANDBY_BEHIND = (Level.WAITING, "A standby is copying its primary, or is handing over.", "")
+    PRIMARY_UNREACHABLE = (
         Level.WAITING,
-        "A standby is copying its primary, cannot reach it, or is handing over.",
-        "If the primary is lost, run `promote force=true`.",
+        "A standby cannot follow its primary. Promote it only if the primary is lost.",
+        Shown("juju run {unit} promote force=true"),
     )
     RETRYING = (Level.WAITING, "Juju, systemd or the cluster did not answer.", "")
-    NO_UNITS = (Level.WAITING, "The application has no units.", "Run `juju add-unit`.")
+    NO_UNITS = (Level.WAITING, "The application has no units.", Shown("juju add-unit"))
     HEALTHY = (Level.ACTIVE, "Every voting member takes part, and there is a leader.", "")
     STANDBY = (Level.ACTIVE, "The cluster follows a primary and takes no writes.", "")
     CHANGE_PENDING = (
@@ -231,6 +317,11 @@ class Code(enum.Enum):
         "The last snapshot and restore drill, or what the bucket still lacks.",
         "",
     )
+    BUCKET_PENDING = (
+        Level.ACTIVE,
+        "The S3 provider has not named a bucket yet.",
+        "If it lasts, see the provider's status.",
+    )
     ARCHIVE_BEHIND = (
         Level.ACTIVE,
         "Changes have not reached the bucket for two minutes.",
@@ -242,22 +333,33 @@ class Code(enum.Enum):
         "Restore again, or clear the note with `restore cancel=true`.",
     )
 
-    def __init__(self, level: Level, meaning: str, advice: str) -> None:
+    def __init__(self, level: Level, meaning: str, remedy: str) -> None:
         self.level = level
         self.meaning = meaning
-        self.advice = advice
+        self._remedy = remedy
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
 
     def report(
-        self, message: str, remedy: str = "", *, retry_after_s: int | None = None
+        self, message: str, *, retry_after_s: int | None = None, **names: object
     ) -> "Condition":
         """Return a condition of this kind. A timer rechecks problems and pending changes."""
         if retry_after_s is None:
             is_settled = self.level is Level.ACTIVE and self is not Code.CHANGE_PENDING
             retry_after_s = 0 if is_settled else RECHECK_S
+        remedy = self._remedy.format(**names) if self.shows_remedy else ""
         return Condition(self, self.level, message, remedy, retry_after_s)
+
+    @property
+    def shows_remedy(self) -> bool:
+        """Whether the status line includes the remedy."""
+        return isinstance(self._remedy, Shown)
+
+    @property
+    def general_remedy(self) -> str:
+        """The remedy with `<placeholders>` for its names."""
+        return self._remedy.replace("{", "<").replace("}", ">")
 
 
 @frozen
@@ -268,6 +370,7 @@ class Condition:
     level: Level
     message: str
     remedy: str = ""
+    """The code's remedy, if the status line includes it."""
     retry_after_s: int = 0
     """When to look again; 0 for not before something else happens."""
 

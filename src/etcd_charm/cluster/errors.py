@@ -17,8 +17,8 @@ class Retry(CharmError):  # noqa: N818 - it asks for something rather than namin
 
 
 class NeedsOperator(CharmError):  # noqa: N818 - named after what it asks for
-    """Only a human can go on; the message says what to do and becomes a `blocked` status."""
+    """Only a person can go on. In a hook its condition blocks the unit; an action fails with its text."""
 
-    def __init__(self, message: str, code: Code = Code.NEEDS_OPERATOR) -> None:
-        super().__init__(message)
-        self.code = code
+    def __init__(self, code: Code, message: str, **names: object) -> None:
+        self.condition = code.report(message, retry_after_s=None, **names)
+        super().__init__(str(self.condition))

@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NewType
 
-from etcd_charm.cluster.backups.records import DrillRecord, SnapshotRecord
+from etcd_charm.cluster.backups.records import BackupFacts, SnapshotRecord
+from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.damage import Damage, Repairs
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.usage import Usage
 from etcdwire.data_classes import frozen
-from kvbackup.archiver.report import ArchiveReport
 
 UnitName = NewType("UnitName", str)
 """A unit as Juju names it: `etcd/0`."""
@@ -449,7 +449,7 @@ class ClusterView:
         members = tuple(replace(one, is_full=one.name in names) for one in self.members)
         return replace(self, members=members)
 
-    def find_heir(self) -> MemberView | None:
+    def find_transferee(self) -> MemberView | None:
         """Return who is best to lead next: with room to write, and the most caught-up."""
         others = [v for v in self.voters if v.takes_part and v.member_id != self.leader_id]
         return max(others, key=lambda v: (not v.is_full, v.applied_index, v.name), default=None)
@@ -484,8 +484,63 @@ class ClusterView:
 
 
 @frozen
-class ModelFacts:
-    """What the Juju model says and decisions use as it is."""
+class AppRecord:
+    """What Juju leaders have recorded for all units, in the application's databag."""
+
+    claim: Claim | None = None
+    """As committed before this hook began: a claim written by this very hook is not in it."""
+    cluster_id: str = ""
+    """Recorded by a leader once the cluster exists; from then on no unit bootstraps another."""
+    leader: str = ""
+    """The unit that last said it leads; a deposed leader gets no hook of its own from Juju."""
+    restore: Restore | None = None
+    restore_failure: str = ""
+    """Why the last restore did not happen, until an operator asks for another."""
+    revision: int = 0
+    """Roughly the highest that a leader has seen, also in a cluster that was replaced since."""
+    rebuild: Rebuild | None = None
+    rebuilt: Rebuild | None = None
+    """The last one whose survivor was started alone."""
+    rotation: Rotation | None = None
+    rotated: Rotated | None = None
+    snapshot: SnapshotRecord | None = None
+    access: str = ""
+    """What the leader last did about users and roles: see `access.describe_access`."""
+    round_trip_ms: int = 0
+    """The slowest round trip between two members, as recorded for all."""
+    refresh: Refresh | None = None
+    turn: Turn | None = None
+    """The last turn that was granted, in use or given back."""
+
+
+@frozen
+class OwnRecord:
+    """What this unit has published in earlier hooks. `PeerUnit` describes the fields."""
+
+    restore_step: str = ""
+    rotation_step: str = ""
+    client_trust: frozenset[str] = frozenset()
+    turn_done: int = 0
+
+
+@frozen
+class ClientFacts:
+    """Who uses the cluster, and at which further addresses they reach this unit."""
+
+    users: tuple[UserSpec, ...] = ()
+    users_gone: tuple[str, ...] = ()
+    user_ends_s: Mapping[str, int] = field(default_factory=dict)
+    """When each user's last certificate expires, except those that the charm renews."""
+    applications_address: str = ""
+    """Where applications on `etcd-client` reach this unit, if that is another address."""
+    public_address: str = ""
+    """Where outside clients reach it, if that is another address and its certificate names it."""
+    refusals: tuple[ClientRefusal, ...] = ()
+
+
+@frozen
+class Facts:
+    """Everything that one hook of one unit knows when it decides."""
 
     unit: UnitName
     settings: Settings
@@ -495,53 +550,18 @@ class ModelFacts:
     zone: str
     """The availability zone of this machine; empty where the cloud has none."""
     has_peer_relation: bool
-    claim: Claim | None
-    """As committed before this hook began: a claim written by this very hook is not in it."""
-    cluster_id: str
-    """Recorded by a leader once the cluster exists; from then on no unit bootstraps another."""
-    leader_shown: str
-    """The unit that last said it leads; a deposed leader gets no hook of its own from Juju."""
-    restore: Restore | None
-    restore_failure: str
-    """Why the last restore did not happen, until an operator asks for another."""
-    restore_shown: str
-    """What this unit itself has shown of a restore: see `PeerUnit.restore_step`."""
-    recorded_revision: int
-    """Roughly the highest that a leader has seen, also in a cluster that was replaced since."""
-    rebuild: Rebuild | None
-    rebuilt: Rebuild | None
-    """The last one whose survivor was started alone."""
-    rotation: Rotation | None
-    rotated: Rotated | None
-    rotation_shown: str
-    """What this unit itself has shown of a rotation: see `PeerUnit.rotation_step`."""
-    snapshot: SnapshotRecord | None
-    access: str
-    """What the leader last did about users and roles: see `access.describe_access`."""
-    client_trust: frozenset[str]
-    """What this unit itself has shown of the certificates that it lets in: see `PeerUnit`."""
     trust_awaited: tuple[UnitName, ...]
     """Units that must trust a new related authority before this one serves with its certificate."""
-    authority_problem: str
-    """Why the related authority's answer is not used, or that there is none yet."""
-    snapshot_key_problem: str
-    """Why the option snapshot-key is of no use. Empty but for the leader."""
-    round_trip_ms: int
-    """The slowest round trip between two members, as recorded for all."""
-    refresh: Refresh | None
-    turn: Turn | None
-    """The last turn that was granted, in use or given back."""
-    turn_done: int
-    """The last turn that this unit itself has given back, as its databag shows."""
     peers: tuple[PeerUnit, ...]
     leavers: tuple[PeerUnit, ...]
     """Units on their way out that left the peer relation, but whose databag is still readable."""
-
-
-@frozen
-class Facts(ModelFacts):
-    """Everything that one hook of one unit knows when it decides."""
-
+    record: AppRecord = AppRecord()
+    shown: OwnRecord = OwnRecord()
+    clients: ClientFacts = field(default_factory=ClientFacts)
+    backups: BackupFacts = field(default_factory=BackupFacts)
+    clock_error: Condition | None = None
+    provider_note: Condition | None = None
+    """Why the TLS provider's certificate is not in use."""
     is_dying: bool = False
     units_alive: frozenset[UnitName] = frozenset()
     """Units in goal-state that are not dying, this one included unless it is dying."""
@@ -551,26 +571,8 @@ class Facts(ModelFacts):
     client_url: str = ""
     has_authorities: bool = False
     """The certificate authorities of the charm are committed and readable here."""
-    users: tuple[UserSpec, ...] = ()
-    users_gone: tuple[str, ...] = ()
-    user_ends_s: Mapping[str, int] = field(default_factory=dict)
-    """When each user's last certificate expires, except those that the charm renews."""
-    applications_address: str = ""
-    """Where applications on `etcd-client` reach this unit, if that is another address."""
-    public_address: str = ""
-    """Where outside clients reach it, if that is another address and its certificate names it."""
-    client_refusals: tuple[ClientRefusal, ...] = ()
     is_to_follow: bool = False
     """The option `follow` names another cluster."""
-    clock_problem: str = ""
-    """Which clock keeps members from trusting each other."""
-    bucket_problem: str = ""
-    """Why the bucket takes no snapshots. Empty but for the leader."""
-    archive: ArchiveReport = field(default_factory=ArchiveReport)
-    drill: DrillRecord | None = None
-    """`None` without a bucket, with drills turned off, and on other units than the leader."""
-    bucket_awaited: str = ""
-    """Who has not said yet which bucket it is."""
     engine: EngineFacts = field(default_factory=EngineFacts)
     wanted: str = ""
     """Fingerprint of the configuration that the next restart brings."""
@@ -666,4 +668,4 @@ class Facts(ModelFacts):
     @property
     def is_cluster_known(self) -> bool:
         """Whether anything shows that this application's cluster exists already."""
-        return bool(self.cluster_id or self.view or self.has_shown_members)
+        return bool(self.record.cluster_id or self.view or self.has_shown_members)

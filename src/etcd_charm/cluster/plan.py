@@ -31,7 +31,7 @@ from etcd_charm.cluster.members.membership import (
     keeps_quorum_without,
 )
 from etcd_charm.cluster.members.moving import is_unreached, list_moves
-from etcd_charm.cluster.members.preference import choose_heir
+from etcd_charm.cluster.members.preference import choose_transferee
 from etcd_charm.cluster.members.rebuild import decide_rebuild
 from etcd_charm.cluster.members.restore import decide_restore
 from etcd_charm.cluster.members.rollout import (
@@ -83,19 +83,23 @@ def decide(facts: Facts) -> Plan:
         return _decide_idle(facts, Plan(waiting=Waiting(PAUSED, WokenBy.OPERATOR)), "is paused")
     restoring = decide_restore(facts)
     if restoring is not None:
-        return replace(restoring, app=restore.decide_outcome(facts), turn_done=facts.turn_done)
+        return replace(
+            restoring, app=restore.decide_outcome(facts), turn_done=facts.shown.turn_done
+        )
     if facts.engine.is_swap_unrecorded:
         return restore.decide_lost(facts)
     rebuilding = decide_rebuild(facts)
     if rebuilding is not None:
-        return replace(rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.turn_done)
+        return replace(
+            rebuilding, app=rebuild.decide_outcome(facts), turn_done=facts.shown.turn_done
+        )
     plan = _decide_first_build(facts) or hold_misfit(facts, _decide_engine(facts))
     plan = repair.keep_turn(facts, _add_restart(facts, plan))
     plan = _add_chores(facts, plan)
     plan, access = _add_access(facts, plan)
     plan = _add_watch(facts, plan)
     app = replace(_decide_app(facts, plan), access=access.record)
-    if facts.rotation is not None and facts.is_leader and plan.waiting is None:
+    if facts.record.rotation is not None and facts.is_leader and plan.waiting is None:
         plan = replace(plan, waiting=await_phase(facts))
     if app.turn is not None and app.turn.unit == facts.unit:
         waiting = Waiting("its own turn to restart is next", WokenBy.TIMER, TURN_COMMIT_S)
@@ -132,8 +136,8 @@ def _describe_unusable(facts: Facts) -> Condition:
     if facts.engine.is_paused and facts.engine.is_running:
         view = None  # its quorum may end with the stop of this member
     if view is not None and view.has_quorum and (own is None or keeps_quorum_without(view, own)):
-        return Code.STORAGE_MISSING.report(problem, f"{remedy}, or remove the unit")
-    return Code.STORAGE_MISSING.report(problem, f"{remedy}; the cluster may need this data")
+        return Code.STORAGE_MISSING.report(problem, reattach=remedy)
+    return Code.STORAGE_NEEDED.report(problem, reattach=remedy)
 
 
 def _decide_authorities(facts: Facts) -> Plan:
@@ -174,12 +178,12 @@ def _decide_idle(facts: Facts, plan: Plan, why: str) -> Plan:
         steps=(*restore.list_idle_steps(facts, why), *stop),
         turn_done=decide_return(facts, RestartDecision()),
     )
-    if facts.restore is None and facts.rebuild is None:
+    if facts.record.restore is None and facts.record.rebuild is None:
         return _add_idle_access(facts, replace(plan, app=_decide_app(facts, plan)))
     if facts.is_leader:
         reason = plan.waiting.reason if plan.waiting else str(plan.blocked)
         plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, LEAVING_S))
-    outcome = rebuild.decide_outcome if facts.restore is None else restore.decide_outcome
+    outcome = rebuild.decide_outcome if facts.record.restore is None else restore.decide_outcome
     return replace(plan, app=outcome(facts))
 
 
@@ -210,7 +214,7 @@ def _add_restart(facts: Facts, plan: Plan) -> Plan:
     decision = decide_restart(facts)
     turn_done = decide_return(facts, decision)
     waiting = plan.waiting or decision.waiting
-    if turn_done != facts.turn_done and waiting is None:
+    if turn_done != facts.shown.turn_done and waiting is None:
         # A leader that gives back its own turn gets no event about it, and other units wait.
         waiting = Waiting("giving back its turn to restart", WokenBy.TIMER, TURN_COMMIT_S)
     return replace(
@@ -238,7 +242,7 @@ def _add_chores(facts: Facts, plan: Plan) -> Plan:
     is_member = facts.member is not None and facts.member.takes_part
     if facts.engine.has_former_copy and is_member and are_others_healthy(facts):
         return replace(plan, steps=(DropFormerCopy(),))
-    heir = choose_heir(facts)
+    heir = choose_transferee(facts)
     return replace(plan, steps=(HandOver(heir.member_id),)) if heir is not None else plan
 
 
@@ -289,7 +293,7 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
     record = None
     if facts.is_leader and facts.member is not None and facts.view is not None:
         record = f"{facts.view.cluster_id:x}" if facts.view.cluster_id else None
-    is_news = facts.is_leader and facts.leader_shown != facts.unit
+    is_news = facts.is_leader and facts.record.leader != facts.unit
     leader = facts.unit if is_news else None
     return replace(
         writes,

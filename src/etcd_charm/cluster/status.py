@@ -16,6 +16,7 @@ from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
+    EngineFacts,
     Facts,
     MemberView,
     StandbyView,
@@ -36,9 +37,8 @@ from etcd_charm.cluster.steps import Plan
 DISK_SLOW_MS = 500
 """As in etcd's own alert rules."""
 
-PROMOTED = Code.CANNOT_FOLLOW.report(
-    "option follow: this cluster took over and takes writes, so it follows none",
-    "reset the option; to follow another cluster, deploy a new application",
+PROMOTED = Code.PROMOTED.report(
+    "option follow: this cluster took over and takes writes, so it follows none"
 )
 FENCED = (
     "takes no writes: a standby took over, or tried to. If it takes writes, remove this; run "
@@ -49,16 +49,16 @@ KEEPS_RUNNING = "the cluster keeps running with its former settings"
 KEEPS_SETTINGS = "the former settings stay"
 UNATTENDED = "the charm changes nothing meanwhile; the action health says how the cluster is"
 CUT_OFF = "cut off or far behind"
+ENGINE_ERRORS = (Code.ENGINE_UNUSABLE, Code.ENGINE_MISMATCH, Code.ENGINE_REJECTS_CERTIFICATE)
+"""All units have the same resources, so these apply to the application."""
 NEXT_UNIT = {2: "a third", 4: "a fifth", 6: "a seventh"}
 VOTERS_LOST = Code.DATA_LOST.report(
-    "the units of all voting members are gone, and their data with them", "run restore"
+    "the units of all voting members are gone, and their data with them"
 )
-REBUILD_FAILED = Code.DATA_LOST.report(
-    "rebuild-cluster could not start a member alone", "run restore"
-)
-PAUSED = Code.PAUSED.report("paused", "run the action resume", retry_after_s=0)
+REBUILD_FAILED = Code.DATA_LOST.report("rebuild-cluster could not start a member alone")
+PAUSED = Code.PAUSED.report("paused", retry_after_s=0)
 LEAVING = Code.LEAVING.report("leaving", retry_after_s=0)
-NO_UNITS = Code.NO_UNITS.report("no units", "juju add-unit", retry_after_s=0)
+NO_UNITS = Code.NO_UNITS.report("no units", retry_after_s=0)
 """Juju keeps the last status of an application, so the last leader leaves a true one."""
 
 
@@ -72,7 +72,7 @@ def _add_problems(facts: Facts, found: list[Condition]) -> list[Condition]:
     if not facts.problems:
         return found
     effect = KEEPS_RUNNING if _is_well(found) else KEEPS_SETTINGS
-    return [*found, describe_problems(facts.problems, effect if facts.cluster_id else "")]
+    return [*found, describe_problems(facts.problems, effect if facts.record.cluster_id else "")]
 
 
 def _is_well(conditions: Sequence[Condition]) -> bool:
@@ -84,17 +84,17 @@ def describe_neighbour(unit: str, neighbour: str) -> Condition:
     application = unit.partition("/")[0]
     return Code.MACHINE_TAKEN.report(
         f"{neighbour} has its etcd on this machine, and there is room for one",
-        f"juju remove-unit {unit}, then juju add-unit {application} on another machine or in a "
-        "container",
+        unit=unit,
+        application=application,
     )
 
 
-def describe(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report:
-    """Return the status of a unit. ``flaws``: what the hook could not do on this machine."""
+def describe(facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> Report:
+    """Return the status of a unit. ``errors``: what the hook could not do on this machine."""
     if facts.is_dying:
         return render([LEAVING])
     found = _add_problems(facts, _list_service(facts, plan))
-    return render([*found, *refresh.list_unit_conditions(facts), *flaws])
+    return render([*found, *refresh.list_unit_conditions(facts), *errors])
 
 
 def describe_service(facts: Facts, plan: Plan) -> Report:
@@ -105,7 +105,7 @@ def describe_service(facts: Facts, plan: Plan) -> Report:
     if view.follow_problem:
         return render([_describe_refused_follow(view)])
     if view.standby is not None:
-        part = describe_standby(view.standby, _say_promote(facts))
+        part = describe_standby(view.standby, facts.unit)
         return render(own if part.level is Level.ACTIVE else [part])
     wrong = tuple(problem for problem in facts.problems if problem.option == "follow")
     if wrong and not view.is_promoted:
@@ -118,12 +118,12 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
     if facts.is_dying:
         return [LEAVING]
     found = [plan.blocked] if plan.blocked else []
-    if facts.clock_problem:
-        found.append(Code.CLOCK_WRONG.report(facts.clock_problem))
+    if facts.clock_error:
+        found.append(facts.clock_error)
     if disk := describe_bad_disk(facts.engine.disk):
         found.append(Code.DISK_FULL.report(disk))
-    if facts.restore is not None or facts.rebuild is not None:
-        code = Code.REBUILDING if facts.restore is None else Code.RESTORING
+    if facts.record.restore is not None or facts.record.rebuild is not None:
+        code = Code.REBUILDING if facts.record.restore is None else Code.RESTORING
         found.append(code.report(plan.waiting.reason if plan.waiting else str(code)))
     elif facts.engine.is_paused:
         found.append(PAUSED)
@@ -162,7 +162,7 @@ def _list_running(facts: Facts, view: ClusterView, own: MemberView) -> Iterator[
     """Yield the conditions of a running member whose cluster has a quorum."""
     health = _list_health(facts, view)
     if view.standby is not None and view.standby.phase in ("retired", "copying"):
-        yield describe_standby(view.standby, "")  # it serves no reads either
+        yield describe_standby(view.standby, facts.unit)  # it serves no reads either
     reason = facts.start_problem or _describe_move(facts)
     if reason and (health or own.is_learner):
         yield (Code.STARTING if facts.start_problem else Code.JOINING).report(reason)
@@ -189,10 +189,6 @@ def _describe_refused_follow(view: ClusterView) -> Condition:
     return Code.CANNOT_FOLLOW.report(f"option follow: {view.follow_problem}")
 
 
-def _say_promote(facts: Facts) -> str:
-    return f"juju run {facts.unit} promote force=true"
-
-
 def describe_absent(members: Sequence[MemberView]) -> str:
     """Name members that take no part, and say how each is missed."""
     answers = {one.name or f"{one.member_id:x}": one.is_reachable for one in members}
@@ -207,7 +203,7 @@ def _list_health(facts: Facts, view: ClusterView) -> list[Condition]:
     found = list(_list_troubles(view)) if view.has_quorum else [_describe_no_quorum(view)]
     for unit, error in facts.internal_errors.items():
         text = f"{name_member(unit)} answers with internal errors ({error})"
-        found.append(Code.INTERNAL_ERRORS.report(text, f"see the journal of {unit}"))
+        found.append(Code.INTERNAL_ERRORS.report(text, unit=unit))
     if not facts.bad_disks:
         return found
     names, members = ", ".join(facts.bad_disks), set(map(name_member, facts.bad_disks))
@@ -223,7 +219,7 @@ def _list_troubles(view: ClusterView) -> Iterator[Condition]:
     if view.is_fenced:
         yield Code.REPLACED.report(FENCED)
     elif view.alarms:
-        yield Code.ALARM.report(f"alarm {', '.join(view.alarms)}", "see the action alarm-list")
+        yield Code.ALARM.report(f"alarm {', '.join(view.alarms)}")
     if absent := [member for member in view.voters if not member.takes_part]:
         voters = len(view.voters)
         yield Code.DEGRADED.report(
@@ -232,8 +228,8 @@ def _list_troubles(view: ClusterView) -> Iterator[Condition]:
         )
 
 
-def describe_standby(standby: StandbyView, promote: str) -> Condition:
-    """Return how a cluster is that takes no writes. `promote` is the command for an emergency."""
+def describe_standby(standby: StandbyView, unit: UnitName) -> Condition:
+    """Return the state of a cluster that takes no writes. The remedy names `unit`."""
     other = standby.other or "another cluster"
     match standby.phase:
         case "copying":
@@ -241,7 +237,7 @@ def describe_standby(standby: StandbyView, promote: str) -> Condition:
             return Code.STANDBY_BEHIND.report(f"standby, being filled from {other}{reason}")
         case "following" if standby.problem:
             text = f"standby cannot follow {other}: {standby.problem}; if that is lost"
-            return Code.STANDBY_BEHIND.report(text, promote)
+            return Code.PRIMARY_UNREACHABLE.report(text, unit=unit)
         case "following":
             lag = f"{standby.behind} revisions and {standby.lag_ms / 1000:.1f} s behind"
             return Code.STANDBY.report(f"standby of {other}, {lag}")
@@ -292,6 +288,13 @@ def describe_bad_disk(disk: Disk) -> str:
     return ""
 
 
+def describe_provider(problem: str, engine: EngineFacts) -> Condition | None:
+    """Return the note for a TLS provider that has given no usable certificate."""
+    renewal = " to renew" if engine.has_related_certificate else ""
+    text = f"waiting for the TLS provider{renewal}: {problem}"
+    return Code.TLS_PENDING.report(text) if problem else None
+
+
 def list_notes(facts: Facts) -> Iterator[Condition]:
     """Yield what an operator should know of a unit, although it keeps no member from serving."""
     disk = facts.engine.disk
@@ -306,10 +309,8 @@ def list_notes(facts: Facts) -> Iterator[Condition]:
     if days is not None and days < facts.settings.warning_days:
         text = "a certificate has expired" if days < 0 else f"certificate ends in {days} d"
         yield Code.CERTIFICATE_EXPIRING.report(text)
-    if facts.authority_problem:
-        renewal = " to renew" if facts.engine.has_related_certificate else ""
-        text = f"waiting for the TLS provider{renewal}: {facts.authority_problem}"
-        yield Code.TLS_PENDING.report(text)
+    if facts.provider_note:
+        yield facts.provider_note
     if facts.trust_awaited:
         who = ", ".join(facts.trust_awaited)
         yield Code.TLS_PENDING.report(f"new authority not trusted yet by {who}")
@@ -322,7 +323,9 @@ def list_notes(facts: Facts) -> Iterator[Condition]:
         yield Code.ZONE_UNKNOWN.report(f"no unit in leader-zone {facts.settings.leader_zone}")
     if facts.serving_url.startswith("http://"):
         yield Code.PLAIN_HTTP.report("plain http")
-    if facts.engine.restore_problem and facts.restore_failure:  # until an operator has seen it
+    if (
+        facts.engine.restore_problem and facts.record.restore_failure
+    ):  # until an operator has seen it
         yield Code.RESTORE_FAILED.report("the last restore failed")
 
 
@@ -342,7 +345,7 @@ def describe_tolerance(voters: int) -> str:
 def _knows_no_member(facts: Facts) -> bool:
     """Whether the cluster exists, and this unit knows no member that it could ask."""
     is_member = facts.engine.data is not DataState.NEW
-    return bool(facts.cluster_id) and not is_member and not facts.has_shown_members
+    return bool(facts.record.cluster_id) and not is_member and not facts.has_shown_members
 
 
 def _list_former(facts: Facts, plan: Plan) -> list[UnitName]:
@@ -353,13 +356,13 @@ def _list_former(facts: Facts, plan: Plan) -> list[UnitName]:
     return [unit for unit in found if unit not in repair.list_repairing(facts, plan)]
 
 
-def describe_app(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report | None:
+def describe_app(facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> Report | None:
     """Return the status of the application as its leader sees it; `None` where it cannot know."""
     if facts.is_dying and not facts.units_alive:
         found = [NO_UNITS]
-    elif facts.restore is not None:
-        found = [Code.RESTORING.report(f"{facts.restore.unit} restores a snapshot")]
-    elif facts.rebuild is not None:
+    elif facts.record.restore is not None:
+        found = [Code.RESTORING.report(f"{facts.record.restore.unit} restores a snapshot")]
+    elif facts.record.rebuild is not None:
         found = [Code.REBUILDING.report("rebuilding from the freshest survivor")]
     elif found := _list_cluster(facts, plan):
         found += [
@@ -368,9 +371,9 @@ def describe_app(facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> R
             *_list_clients(facts),
             *list_backup_conditions(facts),
         ]
-        found += [one for one in flaws if one.code is Code.ENGINE_UNUSABLE]  # all units have it
-        if facts.restore_failure:  # said at any level: it may be why the cluster is unwell
-            text = f"the last restore did not happen: {facts.restore_failure}"
+        found += [one for one in errors if one.code in ENGINE_ERRORS]
+        if facts.record.restore_failure:  # said at any level: it may be why the cluster is unwell
+            text = f"the last restore did not happen: {facts.record.restore_failure}"
             found.append(replace(Code.RESTORE_FAILED.report(text), level=render(found).level))
     else:
         return None
@@ -385,8 +388,8 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
     if facts.is_dying and (view is None or not view.has_quorum):
         return []  # a leaving unit may not be able to ask: the next leader sets the status
     found = []
-    if facts.clock_problem:
-        found.append(Code.CLOCK_WRONG.report(f"{facts.unit}: {facts.clock_problem}"))
+    if facts.clock_error:
+        found.append(Code.CLOCK_WRONG.report(f"{facts.unit}: {facts.clock_error}"))
     if view is None:
         if not plan.blocked and _knows_no_member(facts):
             return found  # a leader that has just been added has not met the others yet
@@ -398,7 +401,7 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
     elif view.is_promoted and facts.is_to_follow:
         found.append(PROMOTED)
     if view.standby is not None:
-        found.append(describe_standby(view.standby, _say_promote(facts)))
+        found.append(describe_standby(view.standby, facts.unit))
     if not health:
         found.append(Code.HEALTHY.report(describe_tolerance(len(view.voters))))
         found += _list_zone_risk(facts, view)
@@ -432,17 +435,19 @@ def _list_warnings(facts: Facts) -> Iterator[Condition]:
     if low := [u for u in sorted(facts.units_alive) if is_low.get(u) and u not in facts.bad_disks]:
         yield Code.DISK_LOW.report(f"disk nearly full on {', '.join(low)}")
     yield from repair.list_notes(facts)
-    yield from expiry.list_warnings(facts.user_ends_s, facts.now_s, facts.settings.warning_days)
+    yield from expiry.list_warnings(
+        facts.clients.user_ends_s, facts.now_s, facts.settings.warning_days
+    )
 
 
 def _list_clients(facts: Facts) -> Iterator[Condition]:
-    refused = [entry for entry in facts.client_refusals if entry.refusal.code != INCOMPLETE]
+    refused = [entry for entry in facts.clients.refusals if entry.refusal.code != INCOMPLETE]
     if refused:
         first = refused[0]
         more = f" (and {len(refused) - 1} more)" if len(refused) > 1 else ""
         text = f"{first.application} (relation {first.relation_id}) is refused{more}"
         yield Code.CLIENT_REFUSED.report(f"{text}: {first.refusal}")
-    for entry in facts.client_refusals:
+    for entry in facts.clients.refusals:
         if entry not in refused:
             text = f"{entry.application} (relation {entry.relation_id}) is not let in yet"
             yield Code.CLIENT_PENDING.report(f"{text}: {entry.refusal.problem}")

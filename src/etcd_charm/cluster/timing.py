@@ -42,5 +42,5 @@ def decide_record(facts: Facts) -> int | None:
         return None
     own_ms = facts.view.round_trip_ms if facts.view else 0
     slowest_ms = max([own_ms, *(peer.round_trip_ms for peer in facts.peers)])
-    record_ms = choose_step(facts.round_trip_ms, slowest_ms)
-    return record_ms if record_ms != facts.round_trip_ms else None
+    record_ms = choose_step(facts.record.round_trip_ms, slowest_ms)
+    return record_ms if record_ms != facts.record.round_trip_ms else None

@@ -11,9 +11,11 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.backups.jobs import choose_schedule
+from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.facts import (
+    AppRecord,
     ClientGrant,
-    ModelFacts,
+    OwnRecord,
     PeerUnit,
     UnitName,
     UserSpec,
@@ -42,7 +44,7 @@ from etcd_charm.cluster.settings import (
 from etcd_charm.reconcile.addresses import read_addresses
 from etcd_charm.reconcile.goal_state import DYING, GoalState
 from etcd_charm.reconcile.relations import bags, credentials
-from etcd_charm.reconcile.relations.backups import find_key_problem, find_relation
+from etcd_charm.reconcile.relations.backups import find_relation
 from etcd_charm.reconcile.relations.client_requests import read_requests
 from etcd_charm.reconcile.relations.endpoints import (
     find_only_relation,
@@ -64,14 +66,10 @@ from etcd_charm.workload.certificates import (
 )
 from etcd_charm.workload.engines.config_files import bracket
 from etcd_charm.workload.engines.etcd_certificates import Reader
-from etcd_charm.workload.engines.interface import (
-    Addresses,
-    Authorities,
-    Followed,
-    OptionsHere,
-    Wanted,
-)
+from etcd_charm.workload.engines.interface import Addresses, Authorities, Followed, Wanted
+from etcd_charm.workload.interfaces import Host
 from etcd_charm.workload.machine import openssl
+from etcd_charm.workload.machine.state import UnitState
 from etcdwire.data_classes import frozen
 
 CERTIFICATES = "certificates"
@@ -80,9 +78,22 @@ STORAGE = "data"
 
 
 @frozen
-class JujuFacts(ModelFacts):
-    """What Juju says in this hook."""
+class JujuFacts:
+    """What Juju says in this hook. `Facts` describes the fields that it shares."""
 
+    unit: UnitName
+    settings: Settings
+    problems: tuple[Problem, ...]
+    is_leader: bool
+    zone: str
+    has_peer_relation: bool
+    record: AppRecord
+    shown: OwnRecord
+    peers: tuple[PeerUnit, ...]
+    leavers: tuple[PeerUnit, ...]
+    trust_awaited: tuple[UnitName, ...]
+    provider_problem: str
+    """Why the TLS provider's answer is not usable, or that there is none yet."""
     units: Mapping[UnitName, str]
     options: Mapping[str, Option]
     """What the settings are from."""
@@ -132,25 +143,27 @@ class JujuFacts(ModelFacts):
         return frozenset(map(read_fingerprint, tls.split_pem(self.server_bundle)))
 
     @property
-    def clock_problem(self) -> str:
+    def clock_error(self) -> Condition | None:
         """Which clock keeps members from trusting each other."""
         if self.authorities is None:
-            return ""
+            return None
         pairs = (self.authorities.peer, self.authorities.client, self.authorities.server)
-        return find_clock_problem((pair.certificate for pair in pairs), credentials.now())
+        text = find_clock_problem((pair.certificate for pair in pairs), credentials.now())
+        return Code.CLOCK_WRONG.report(text) if text else None
 
     @property
     def client_certificates(self) -> tuple[str, ...]:
         """Certificates to be let in, each for its own user. Without users none is."""
-        if not (self.settings.has_auth and is_on(self.access)):
+        if not (self.settings.has_auth and is_on(self.record.access)):
             return ()
         return tuple(sorted({grant.certificate for grant in self.readable_grants}))
 
     @property
-    def grant_problem(self) -> str:
+    def grant_error(self) -> Condition | None:
         """Whom this member keeps out although it was granted."""
         users = ", ".join(sorted({g.user for g in self.grants if g not in self.readable_grants}))
-        return users and f"this unit's etcd cannot read the certificate of user {users}"
+        text = f"this unit's etcd cannot read the certificate of user {users}"
+        return Code.CLIENT_REFUSED.report(text) if users else None
 
     @property
     def related_certificates(self) -> tuple[tuple[str, str], ...]:
@@ -165,7 +178,7 @@ class JujuFacts(ModelFacts):
     def refused(self) -> tuple[bags.Issued, ...]:
         """Certificates that are not let in: revoked ones, and limited ones while users may not count."""
         revoked = (*self.revoked, *self.revoked_ended)
-        if not self.settings.has_auth or knows_users(self.access):
+        if not self.settings.has_auth or knows_users(self.record.access):
             return revoked
         limited = (entry for entry in self.issued if entry.role not in ("", ALL_KEYS, ROOT))
         return (*revoked, *limited)
@@ -188,7 +201,7 @@ class JujuFacts(ModelFacts):
     @property
     def served_settings(self) -> Settings:
         """The options as the engine gets them at this moment."""
-        return replace(self.settings, tls=must_serve_tls(self.settings, self.access))
+        return replace(self.settings, tls=must_serve_tls(self.settings, self.record.access))
 
     @property
     def peer_url(self) -> str:
@@ -211,7 +224,7 @@ class JujuFacts(ModelFacts):
         return Wanted(
             unit=self.unit,
             member_name=name_member(self.unit),
-            token=self.claim.token if self.claim else "",
+            token=self.record.claim.token if self.record.claim else "",
             settings=self.served_settings,
             addresses=self.addresses,
             peer_url=self.peer_url,
@@ -249,7 +262,7 @@ class JujuFacts(ModelFacts):
         return tuple(sorted(gone - present))
 
 
-def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) -> JujuFacts:
+def gather(charm: ops.CharmBase, goal_state: GoalState, host: Host, state: UnitState) -> JujuFacts:
     """Read all that a decision needs from Juju. The machine has a word in the options.
 
     Raises:
@@ -257,8 +270,9 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
     """
     relation, bag, own = _read_bags(charm)
     addresses = read_addresses(charm.model, own, goal_state.read_public_address())
-    chosen = _choose_options(charm, bag or {}, machine, addresses)
+    chosen = _choose_options(charm, bag or {}, host, state, addresses)
     related, ca, flaw = _read_related(charm, addresses.client, chosen.reader)
+    record = bags.decode_record(bag or {})
     revoking = credentials.list_revoking(bag or {})
     issued, revoked = credentials.read_issued(charm, relation, revoking)
     units, peers, leavers = _read_units(charm, goal_state)
@@ -266,25 +280,15 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         unit=UnitName(charm.unit.name),
         is_leader=charm.unit.is_leader(),
         units=units,
-        settings=choose_timing(chosen.settings, _read_number(bag, bags.ROUND_TRIP)),
+        settings=choose_timing(chosen.settings, record.round_trip_ms),
+        record=record,
+        shown=bags.decode_own(own),
         options=chosen.options,
         problems=chosen.problems,
         has_settings=chosen.is_usable,
         addresses=addresses,
         storage=read_storage(charm.model),
         has_peer_relation=relation is not None,
-        claim=bags.decode_claim(bag) if bag else None,
-        restore=bags.decode_restore(bag) if bag else None,
-        restore_failure=bag.get(bags.RESTORE_FAILURE, "") if bag else "",
-        restore_shown=own.get(bags.RESTORE_STEP, ""),
-        recorded_revision=_read_number(bag, bags.REVISION),
-        rebuild=bags.decode_rebuild(bag) if bag else None,
-        rebuilt=bags.decode_rebuild(bag, bags.REBUILT) if bag else None,
-        rotation=bags.decode_rotation(bag) if bag else None,
-        rotated=bags.decode_rotated(bag) if bag else None,
-        rotation_shown=own.get(bags.ROTATION_STEP, ""),
-        snapshot=bags.decode_snapshot(bag) if bag else None,
-        access=bag.get(bags.ACCESS, "") if bag else "",
         consumers=_list_consumers(charm, bag or {}),
         issued=issued,
         revoked=revoked,
@@ -294,15 +298,8 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         readable_grants=chosen.list_readable_grants(),
         clients_gone=bags.decode_names(bag.get(bags.CLIENTS_GONE, "") if bag else ""),
         client_requests=read_requests(charm.model, chosen.reader),
-        client_trust=frozenset(own.get(bags.CLIENT_TRUST, "").split()),
-        refresh=bags.decode_refresh(bag) if bag else None,
-        turn=bags.decode_turn(bag) if bag else None,
-        turn_done=_read_number(own, bags.TURN_DONE),
-        round_trip_ms=_read_number(bag, bags.ROUND_TRIP),
         zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
         round_trip_shown_ms=_read_number(own, bags.ROUND_TRIP),
-        cluster_id=bag.get(bags.CLUSTER_ID, "") if bag else "",
-        leader_shown=bag.get(bags.LEADER, "") if bag else "",
         peers=peers,
         leavers=leavers,
         authorities=credentials.load_authorities(charm.model, bag) if bag else None,
@@ -310,9 +307,8 @@ def gather(charm: ops.CharmBase, goal_state: GoalState, machine: OptionsHere) ->
         related_server=related,
         related_ca=ca,
         server_authorities=_join_authorities(own, ca, (*peers, *leavers)),
-        trust_awaited=_list_distrusting(ca, (*peers, *leavers)),
-        authority_problem=flaw,
-        snapshot_key_problem=find_key_problem(charm) if charm.unit.is_leader() else "",
+        trust_awaited=_units_missing_ca(ca, (*peers, *leavers)),
+        provider_problem=flaw,
         followed=chosen.followed,
     )
 
@@ -356,21 +352,25 @@ class _Options:
 
 
 def _choose_options(
-    charm: ops.CharmBase, bag: Mapping[str, str], machine: OptionsHere, addresses: Addresses
+    charm: ops.CharmBase,
+    bag: Mapping[str, str],
+    host: Host,
+    state: UnitState,
+    addresses: Addresses,
 ) -> _Options:
     """Return the present options, or beside a wrong one the last that were right.
 
     Those are this machine's own, unless the Juju leader has recorded others since. A leader whose
     machine cannot follow an option, or that does not run, records none.
     """
-    present = _read_options(charm, charm.config, bag, machine, addresses)
+    present = _read_options(charm, charm.config, bag, host, addresses)
     if present.is_usable:
         return present
-    own, record = machine.load_options(), bags.decode_options(bag)
-    is_own_newer = own.record == record
-    candidates = (own.options, record) if is_own_newer else (record, own.options)
+    record = bags.decode_options(bag)
+    is_own_newer = state.options_record == record
+    candidates = (state.options, record) if is_own_newer else (record, state.options)
     for former in filter(None, candidates):
-        kept = _read_options(charm, former, bag, machine, addresses, is_former=True)
+        kept = _read_options(charm, former, bag, host, addresses, is_former=True)
         if kept.is_usable:
             return replace(kept, problems=present.problems)
     return present
@@ -380,7 +380,7 @@ def _read_options(
     charm: ops.CharmBase,
     options: Mapping[str, Option],
     bag: Mapping[str, str],
-    machine: OptionsHere,
+    host: Host,
     addresses: Addresses,
     *,
     is_former: bool = False,
@@ -391,14 +391,14 @@ def _read_options(
     followed, flaws = read_followed(charm, settings, options)
     if flaws and is_former:
         # Former options name the same secret, and only the machine has its former content.
-        followed, flaws = machine.load_followed(), ()
+        followed, flaws = host.read_followed(), ()
     problems += flaws
     if not problems:
-        problems = machine.find_flaws(charm.unit.name, settings, addresses)
+        problems = host.check_options(charm.unit.name, settings, addresses)
     grants = bags.decode_grants(bag.get(bags.CLIENTS, ""))
     granted = "".join(one.certificate for one in grants)
     settings = choose_schedule(settings, has_bucket=find_relation(charm.model) is not None)
-    reader = Reader(settings.engine, machine.etcd_program, granted)
+    reader = Reader(settings.engine, host.etcd_program, granted)
     return _Options(
         dict(options), settings, reader, followed, problems, is_usable=not problems, grants=grants
     )
@@ -448,7 +448,7 @@ def _read_leavers(
     )
 
 
-def _list_distrusting(authority: str, peers: tuple[PeerUnit, ...]) -> tuple[UnitName, ...]:
+def _units_missing_ca(authority: str, peers: tuple[PeerUnit, ...]) -> tuple[UnitName, ...]:
     """Return the units of members that do not trust the related authority yet.
 
     One that leaves never will, and could not have its member removed by servers that it cannot verify.

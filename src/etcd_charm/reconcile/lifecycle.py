@@ -21,7 +21,8 @@ from etcd_charm.cluster.members.leaving import (
 )
 from etcd_charm.cluster.members.membership import decide_ghosts
 from etcd_charm.reconcile.loop import Reconciler
-from etcd_charm.workload.engines.interface import Workload
+from etcd_charm.reconcile.relations.credentials import now
+from etcd_charm.workload.interfaces import Workload
 
 logger = logging.getLogger(__name__)
 
@@ -35,7 +36,11 @@ class Teardown:
 
     def __init__(self, reconciler: Reconciler, workload: Workload) -> None:
         self._reconciler = reconciler
-        self._workload = workload
+        self._service = workload.service
+        self._api = workload.api
+        self._certificates = workload.certificates
+        self._host = workload.host
+        self._store = workload.store
 
     def leave(self) -> None:
         """Leave and stop, as far as this hook is about leaving at all.
@@ -47,13 +52,13 @@ class Teardown:
             return  # the etcd here is another unit's
         tries, last = 0, LeaveDecision(Farewell.RETRY)
         while True:
-            decision = self._look()
+            decision = self._decide()
             if decision.farewell is Farewell.SERVE:
                 self._reconciler.wake(decision.reason)  # Juju sends no hook once it is gone
                 return
             if decision.farewell is Farewell.STOP or self._try_leaving(decision):
                 logger.info("stopping the engine: %s", decision.reason or "it has left")
-                self._workload.stop()
+                self._service.stop()
                 self._reconciler.conclude()
                 return
             tries = tries + 1 if decision.farewell is last.farewell else 1
@@ -64,11 +69,11 @@ class Teardown:
             last = decision
             if tries >= decision.tries:
                 break
-            self._workload.sleep(LEAVE_PAUSE_S)
+            self._host.sleep(LEAVE_PAUSE_S)
         if decision.farewell is Farewell.ABANDON:
             logger.warning("leaving without removal from the member list: %s", decision.reason)
-            self._workload.stop()
-            self._workload.remember_leaving()
+            self._service.stop()
+            self._store.note(has_left=True)
             return
         raise CannotLeave(decision.reason or "the cluster refuses the removal")
 
@@ -87,7 +92,7 @@ class Teardown:
             if not self._reconciler.read_juju().is_dying:
                 return  # the application is being removed, and this unit's turn is still to come
         self.leave()
-        self._workload.remember_leaving()
+        self._store.note(has_left=True)
 
     def _begin_waiting(self, decision: LeaveDecision) -> None:
         """Do what a wait needs at its start.
@@ -100,7 +105,7 @@ class Teardown:
                 self._reconciler.wake(decision.reason)
                 raise CannotLeave(decision.reason)
             case Farewell.START:
-                self._workload.start()
+                self._service.start()
             case Farewell.STAY:
                 logger.info("not stopping the engine: %s", decision.reason)
                 self._reconciler.show(decision.reason)
@@ -111,18 +116,18 @@ class Teardown:
         if reason == NO_QUORUM:
             self._reconciler.block_app(f"{self._reconciler.unit} cannot leave: no quorum answers")
 
-    def _look(self) -> LeaveDecision:
+    def _decide(self) -> LeaveDecision:
         try:
             juju = self._reconciler.read_juju()
             if wanted := juju.describe_wanted():
                 with suppress(OSError):  # a full disk keeps nobody from leaving
-                    self._workload.replace_lapsed(wanted)
+                    self._certificates.replace_lapsed(wanted, now())
             facts = self._reconciler.observe(juju, None)
         except Retry as obstacle:
             return LeaveDecision(Farewell.RETRY, reason=str(obstacle))
         if facts.is_dying and facts.units_alive and facts.view is not None:
             # Members are asked themselves: Juju shows a dying unit old databags, or none.
-            full = self._workload.list_full(facts.view)
+            full = self._api.list_full(facts.view)
             facts = replace(facts, view=facts.view.mark_full(full))
         decision = decide_leave(facts)
         if facts.view is not None and decision.farewell not in (Farewell.SERVE, Farewell.STOP):
@@ -132,11 +137,11 @@ class Teardown:
     def _apply_ghost_rule(self, facts: Facts, view: ClusterView, decision: LeaveDecision) -> None:
         """Record absent members, also when the hook fails, and remove those absent for too long."""
         step, absent = decide_ghosts(facts, view)
-        self._workload.save_absences(absent)
+        self._store.note(absences=absent)
         if step is None or not decision.helpers:
             return
         try:
-            self._workload.ask_removal(decision.helpers[0], step.member_id)
+            self._api.remove_member(decision.helpers[:1], step.member_id)
         except Retry as obstacle:
             logger.info("a member without a unit stays for now: %s", obstacle)
 
@@ -146,19 +151,19 @@ class Teardown:
             return False
         try:
             if decision.hand_over_to != NO_MEMBER:
-                self._workload.hand_over(decision.own_url, decision.hand_over_to)
-            self._workload.ask_removal(decision.helpers[0], decision.member_id)
+                self._api.transfer_leadership(decision.own_url, decision.hand_over_to)
+            self._api.remove_member(decision.helpers[:1], decision.member_id)
         except Retry as obstacle:
             logger.info("not removed yet: %s", obstacle)
             return False
         for _ in range(LEAVE_TRIES):
-            if is_removal_known(self._workload.read_lists(decision.helpers), decision.member_id):
-                self._workload.remember_leaving()
+            if is_removal_known(self._api.read_member_lists(decision.helpers), decision.member_id):
+                self._store.note(has_left=True)
                 return True
-            self._workload.sleep(LEAVE_PAUSE_S)
+            self._host.sleep(LEAVE_PAUSE_S)
         return False
 
     def remove(self) -> None:
         """Remove keys and the service from the machine. The data stays on its storage."""
         if not self._reconciler.find_neighbour():
-            self._workload.remove(self._reconciler.unit)
+            self._host.remove_unit(self._reconciler.unit)

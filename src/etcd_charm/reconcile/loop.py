@@ -10,7 +10,7 @@ import logging
 import secrets
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import fields, replace
+from dataclasses import replace
 
 import ops
 
@@ -18,9 +18,9 @@ from etcd_charm.cluster import status
 from etcd_charm.cluster.conditions import Code, Condition, Report, render
 from etcd_charm.cluster.errors import FULL_DISK, NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
+    ClientFacts,
     Facts,
     MemberId,
-    ModelFacts,
     RestoreState,
     UnitName,
     name_member,
@@ -57,7 +57,8 @@ from etcd_charm.reconcile.relations.client_answers import ClientAnswers
 from etcd_charm.reconcile.relations.monitoring import Monitoring
 from etcd_charm.reconcile.relations.publish import Publisher
 from etcd_charm.reconcile.resources import fetch_attached
-from etcd_charm.workload.engines.interface import Prepared, Supplies, Workload
+from etcd_charm.workload.engines.interface import Prepared, Supplies
+from etcd_charm.workload.interfaces import Workload
 
 logger = logging.getLogger(__name__)
 
@@ -79,16 +80,21 @@ class Reconciler:
 
     def __init__(self, charm: ops.CharmBase, workload: Workload, goal_state: GoalState) -> None:
         self._charm = charm
-        self._workload = workload
+        self._service = workload.service
+        self._api = workload.api
+        self._snapshots = workload.snapshots
+        self._archive = workload.archive
+        self._host = workload.host
+        self._store = workload.store
         self._goal_state = goal_state
         self._publisher = Publisher(charm)
-        self._monitoring = Monitoring(charm, workload)
-        self._clients = ClientAnswers(charm, workload)
+        self._monitoring = Monitoring(charm, workload.host)
+        self._clients = ClientAnswers(charm, workload.maintenance)
         self._report: Report | None = None
         self._app_report: Report | None = None
         self._waits: list[Waiting] = []
         """What the last plan waits for, whether or not the status says so."""
-        self._look: tuple[JujuFacts, Facts] | None = None
+        self._observed: tuple[JujuFacts, Facts] | None = None
         self._is_pausing = False
 
     @property
@@ -98,7 +104,7 @@ class Reconciler:
 
     def find_neighbour(self) -> str:
         """Return the other unit whose etcd this machine has: this one then touches nothing."""
-        return self._workload.find_neighbour(self.unit)
+        return self._host.find_neighbour(self.unit)
 
     def run(self, *, is_wake: bool = False) -> str:
         """Reconcile; return what kept this unit from it, if anything did.
@@ -123,7 +129,7 @@ class Reconciler:
     def forget_missing_resources(self) -> None:
         """Ask Juju for every resource again: one may have been attached."""
         if not self.find_neighbour():
-            self._workload.save_missing_resources({})
+            self._store.note(missing_resources={})
 
     def inherit(self, relation_id: int, peer: str) -> None:
         """Record what a departing peer has issued: Juju skips its last changes for a busy unit."""
@@ -137,7 +143,7 @@ class Reconciler:
         except Retry as obstacle:
             return _describe_retry(obstacle)
         except NeedsOperator as need:
-            return self._await_operator(need.code.report(str(need)))
+            return self._await_operator(need.condition)
         except OSError as error:
             if error.errno not in FULL_DISK:
                 raise
@@ -153,21 +159,23 @@ class Reconciler:
         and says how the cluster is.
         """
         with contextlib.suppress(OSError):
-            self._workload.save_flaws([obstacle])
+            self._store.note(errors=(obstacle,))
         with contextlib.suppress(Retry, OSError):
             juju = self.read_juju()
-            is_restoring = juju.restore is not None and not self.withdraw_restore(str(obstacle))
+            is_restoring = juju.record.restore is not None and not self.withdraw_restore(
+                str(obstacle)
+            )
             if is_restoring and juju.is_leader:
                 self._publisher.write_app(decide_outcome(self.observe(juju, None)))
-            if juju.cluster_id and juju.has_settings:
+            if juju.record.cluster_id and juju.has_settings:
                 facts = self.observe(juju, None)
                 self._publisher.show_disk(facts)
-                if facts.restore is None:
-                    facts = look_at_bucket(self._charm, self._workload, facts)
+                if facts.record.restore is None:
+                    facts = look_at_bucket(self._charm, self._archive, facts)
                     self._report = self._report_on(facts, decide(facts))
                     self._waits = []  # no step of that plan can run
                     if not facts.is_dying:
-                        keep_archiver(self._charm, self._workload, facts)
+                        keep_archiver(self._charm, self._archive, facts)
         return obstacle
 
     def withdraw_restore(self, reason: str) -> bool:
@@ -175,10 +183,10 @@ class Reconciler:
 
         Nothing is written here, where the disk may be full.
         """
-        order = self.read_juju().restore
+        order = self.read_juju().record.restore
         if order is None or order.unit != self.unit:
             return False
-        known = self._workload.read_restore()
+        known = self._snapshots.read_restore()
         if known.restore_id != order.restore_id:
             return False
         if known.state is not RestoreState.READY or known.has_swapped:
@@ -212,7 +220,7 @@ class Reconciler:
 
     def wake(self, reason: str, after_s: int = SOON_S) -> None:
         """Have a timer run another hook of this unit, at the latest after so many seconds."""
-        self._workload.schedule_wake(self.unit, after_s, reason)
+        self._host.schedule_wake(self.unit, after_s, reason)
 
     def report_diverged(self, members: Iterable[MemberId]) -> None:
         """Tell the units of these members, this one included, to replace them."""
@@ -232,31 +240,31 @@ class Reconciler:
         finally:
             self._is_pausing = False
 
-    def keep_look(self, juju: JujuFacts, facts: Facts) -> None:
-        """Let the status of a hook that changes nothing rest on the look that it took."""
-        self._look = (juju, facts)
+    def keep_observation(self, juju: JujuFacts, facts: Facts) -> None:
+        """Base the status of a read-only hook on these facts, instead of probing again."""
+        self._observed = (juju, facts)
 
     def _describe_both(self) -> tuple[Report, Report | None]:
         if self._report is None:
-            self._report = self._look_only()
+            self._report = self._observe_and_report()
             self._schedule()
         return self._report, self._app_report
 
-    def _look_only(self) -> Report:
+    def _observe_and_report(self) -> Report:
         """Report for a hook that changes nothing (an action, a teardown)."""
         neighbour = self.find_neighbour()
         if neighbour:
             return self._report_neighbour(neighbour)
         try:
-            juju = self._look[0] if self._look else self.read_juju()
+            juju = self._observed[0] if self._observed else self.read_juju()
             if not juju.has_settings:
                 return self._report_problems(juju)
-            facts = self._look[1] if self._look else self.observe(juju, None)
+            facts = self._observed[1] if self._observed else self.observe(juju, None)
         except Retry as obstacle:
             return render([_describe_retry(obstacle)])
-        facts = look_at_bucket(self._charm, self._workload, facts)
-        # Only a reconciliation finds a flaw gone.
-        return self._report_on(facts, decide(facts), self._workload.load_flaws())
+        facts = look_at_bucket(self._charm, self._archive, facts)
+        # Only a reconciliation finds that an error has ended.
+        return self._report_on(facts, decide(facts), self._store.load().errors)
 
     def _report_neighbour(self, neighbour: str) -> Report:
         """Say it for the application too: a leader that cannot work holds the others up."""
@@ -271,52 +279,51 @@ class Reconciler:
 
         They are said for the application too, because all units have the same.
         """
-        effect = status.UNATTENDED if juju.cluster_id else ""
+        effect = status.UNATTENDED if juju.record.cluster_id else ""
         self._app_report = render([status.describe_problems(juju.problems, effect)])
         return self._app_report
 
-    def _report_on(self, facts: Facts, plan: Plan, flaws: Sequence[Condition] = ()) -> Report:
-        facts = replace(facts, client_refusals=self._clients.list_refusals())
+    def _report_on(self, facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> Report:
+        clients = replace(facts.clients, refusals=self._clients.list_refusals())
+        facts = replace(facts, clients=clients)
         if plan.waiting is not None:
             self._waits.append(plan.waiting)
-        self._app_report = status.describe_app(facts, plan, flaws)
-        return status.describe(facts, plan, flaws)
+        self._app_report = status.describe_app(facts, plan, errors)
+        return status.describe(facts, plan, errors)
 
     def _reconcile(self) -> Report:
         neighbour = self.find_neighbour()
         if neighbour:
             return self._report_neighbour(neighbour)
-        self._publisher.recover_issued(self._workload.load_issued())
+        self._publisher.recover_issued(self._store.load().issued)
         juju = self.read_juju()
         if juju.is_dying:
             return self._reconcile_dying(juju)
         if not juju.has_settings:
             return self._report_problems(juju)
         self._publisher.open_ports(juju.settings)
-        self._workload.occupy(juju.unit)
-        program = self._workload.etcd_program.resolve()
-        problems = {Code.ENGINE_UNUSABLE: self._install(juju)}
-        if program != self._workload.etcd_program.resolve():
+        self._host.occupy(juju.unit)
+        program = self._host.etcd_program.resolve()
+        found = [self._install(juju)]
+        if program != self._host.etcd_program.resolve():
             juju = self.read_juju()  # the new one may read more certificates
         wanted = juju.describe_wanted()
-        prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
+        prepared = self._service.prepare(wanted, juju.storage) if wanted else None
         self._watch_options(juju)
-        self._workload.check_requests()
+        self._service.check_requests()
         facts = self.observe(juju, prepared)
         facts, plan = self._carry_out(juju, prepared, facts, decide(facts))
         version = find_version_being_replaced(facts)
         self._charm.unit.set_workload_version(
-            version or self._workload.read_version(juju.settings.engine)
+            version or self._service.read_version(juju.settings.engine)
         )
         if waiting := request_bucket(self._charm, facts.now_s):
             self._waits.append(waiting)
         if prepared is not None:
-            problems[Code.STORAGE_UNUSABLE] = prepared.flaw
-            problems[Code.CLIENT_REFUSED] = juju.grant_problem
-            problems[Code.METRICS_UNAVAILABLE] = self._tell_agents(juju)
-        flaws = [code.report(problem) for code, problem in problems.items() if problem]
-        self._workload.save_flaws(flaws)
-        return self._report_on(facts, plan, flaws)
+            found += [prepared.storage_error, juju.grant_error, self._tell_agents(juju)]
+        errors = [error for error in found if error is not None]
+        self._store.note(errors=tuple(errors))
+        return self._report_on(facts, plan, errors)
 
     def adopt_options(self, juju: JujuFacts) -> None:
         """Remember the options with which an action is about to write the member's files.
@@ -324,14 +331,18 @@ class Reconciler:
         It may run ahead of ``config-changed``, and a wrong option may come between the two.
         """
         self._watch_options(juju)
-        self._workload.save_options(self._publisher.keep_options(juju))
+        self._keep_options(juju)
+
+    def _keep_options(self, juju: JujuFacts) -> None:
+        record = self._publisher.keep_options(juju)
+        self._store.change(options=dict(juju.options), options_record=record)
 
     def _watch_options(self, juju: JujuFacts) -> None:
         is_wanted = juju.is_leader and self._charm.model.juju_version >= SILENT_RESETS
-        has_changed = is_wanted and juju.options != self._workload.load_options().options
-        self._workload.watch_options(is_wanted=is_wanted, has_changed=has_changed)
+        has_changed = is_wanted and juju.options != self._store.load().options
+        self._host.watch_options(is_wanted=is_wanted, has_changed=has_changed)
 
-    def _install(self, juju: JujuFacts) -> str:
+    def _install(self, juju: JujuFacts) -> Condition | None:
         """Stage the engine; return what is wrong with a new one while the present one does.
 
         Raises:
@@ -339,20 +350,20 @@ class Reconciler:
         """
         engine = juju.settings.engine
         try:
-            self._workload.install(engine, self._fetch_supplies(juju))
+            self._service.install(engine, self._fetch_supplies(juju))
         except NeedsOperator as need:
-            if not self._workload.read_version(engine):
-                raise NeedsOperator(str(need), Code.ENGINE_UNUSABLE) from need
-            return str(need)
-        return ""
+            if not self._service.read_version(engine):
+                raise
+            return need.condition
+        return None
 
-    def _tell_agents(self, juju: JujuFacts) -> str:
+    def _tell_agents(self, juju: JujuFacts) -> Condition | None:
         """Show metrics; return what is in their way, which keeps no hook from its work."""
         try:
             self._monitoring.tell(juju)
         except NeedsOperator as need:
-            return str(need)
-        return ""
+            return need.condition
+        return None
 
     def _reconcile_dying(self, juju: JujuFacts) -> Report:
         facts = self.observe(juju, None)
@@ -360,7 +371,7 @@ class Reconciler:
             if not juju.has_settings:
                 return self._report_problems(juju)
             wanted = juju.describe_wanted()
-            prepared = self._workload.prepare(wanted, juju.storage) if wanted else None
+            prepared = self._service.prepare(wanted, juju.storage) if wanted else None
             return self._report_on(*self._carry_out(juju, prepared, facts, decide(facts)))
         plan = decide(facts)
         self._publisher.write_app(plan.app)
@@ -378,21 +389,21 @@ class Reconciler:
             waiting = Waiting(str(obstacle), WokenBy.TIMER, RETRY_S)
             plan = replace(plan, app=app, waiting=waiting)
         if plan.app.access is not None:
-            facts = replace(facts, access=plan.app.access)
+            facts = replace(facts, record=replace(facts.record, access=plan.app.access))
         news = self._publish(juju, prepared, facts, plan, _name_change(done))
-        self._workload.save_absences(plan.absent_since_s)
+        self._store.note(absences=plan.absent_since_s)
         if outlived := find_outlived(facts):
-            self._workload.note_outlived(outlived)
+            self._service.note_outlived(outlived)
         if news is not None and juju.is_leader:
             self._waits.append(news)
         if done and plan.waiting is None and not is_publishable(facts.view):
             # The look after the step met an election, whose end no event announces.
             reason = "waiting for an election to end"
             plan = replace(plan, waiting=Waiting(reason, WokenBy.TIMER, ELECTION_S))
-        if not facts.is_dying and facts.restore is None:
-            keep_archiver(self._charm, self._workload, facts)
-        facts = look_at_bucket(self._charm, self._workload, facts)
-        catch_up(self._charm, self._workload, facts)
+        if not facts.is_dying and facts.record.restore is None:
+            keep_archiver(self._charm, self._archive, facts)
+        facts = look_at_bucket(self._charm, self._archive, facts)
+        catch_up(self._charm, self._archive, facts)
         return facts, plan
 
     def _execute(self, plan: Plan, facts: Facts) -> tuple[list[Step], Retry | None]:
@@ -400,12 +411,12 @@ class Reconciler:
         for step in plan.steps:
             logger.info("step: %s", step)
             if isinstance(step, StopForRebuild):
-                revision = self._workload.read_revision([facts.serving_url])
+                revision = self._api.read_revision([facts.serving_url])
                 show_revision(self._charm, step.rebuild_id, revision)
             if isinstance(step, UpgradeMember):
                 self.show(f"testing the engine {facts.engine.upgrade.staged_version}")
             try:
-                self._workload.execute(step, facts.view)
+                self._service.execute(step, facts.view)
             except Retry as obstacle:
                 logger.info("not now: %s", obstacle)
                 return done, obstacle
@@ -423,7 +434,7 @@ class Reconciler:
         publisher.write_app(plan.app)
         publisher.keep_issued(juju)
         if prepared is not None:
-            self._workload.save_options(publisher.keep_options(juju))
+            self._keep_options(juju)
         publisher.write_unit(juju, facts, plan, shown, nonce)
         publisher.request_certificate(juju, prepared)
         if facts.is_dying:
@@ -436,8 +447,8 @@ class Reconciler:
 
     def observe(self, juju: JujuFacts, prepared: Prepared | None) -> Facts:
         """Look at the engine and the cluster, and join that with what Juju said."""
-        token = juju.claim.token if juju.claim else ""
-        engine = self._workload.inspect(token, juju.storage)
+        token = juju.record.claim.token if juju.record.claim else ""
+        engine = self._service.inspect(token, juju.storage)
         if self._is_pausing:
             engine = replace(engine, is_paused=True)
         shown = (*juju.peers, *juju.leavers)
@@ -447,37 +458,50 @@ class Reconciler:
         own_url = (engine.client_url or juju.client_url) if engine.is_running else ""
         # During a restore all members are stopped: asking them would only take time.
         # That is all others until it is over, and the restorer until it has swapped.
-        stands_by = juju.restore is not None and (
-            juju.restore.unit != juju.unit or engine.restore_state is RestoreState.READY
+        stands_by = juju.record.restore is not None and (
+            juju.record.restore.unit != juju.unit or engine.restore_state is RestoreState.READY
         )
-        view = None if stands_by else self._workload.look(own_url, others)
-        same = {one.name: getattr(juju, one.name) for one in fields(ModelFacts)}
+        view = None if stands_by else self._service.probe_cluster(own_url, others)
         public = juju.addresses.public
+        clients = ClientFacts(
+            users=juju.users,
+            users_gone=juju.users_gone,
+            user_ends_s=juju.user_ends_s,
+            applications_address=juju.addresses.applications,
+            public_address=public if public in engine.server_names else "",
+        )
         facts = Facts(
-            **same,
+            unit=juju.unit,
+            settings=juju.settings,
+            problems=juju.problems,
+            is_leader=juju.is_leader,
+            zone=juju.zone,
+            has_peer_relation=juju.has_peer_relation,
+            trust_awaited=juju.trust_awaited,
+            peers=juju.peers,
+            leavers=juju.leavers,
+            record=juju.record,
+            shown=juju.shown,
+            clients=clients,
+            clock_error=juju.clock_error,
+            provider_note=status.describe_provider(juju.provider_problem, engine),
             is_dying=juju.is_dying,
             units_alive=juju.units_alive,
             units_known=frozenset(juju.units),
             peer_url=juju.peer_url,
             client_url=juju.client_url,
             has_authorities=juju.authorities is not None,
-            clock_problem=juju.clock_problem,
             is_to_follow=juju.followed is not None,
-            users=juju.users,
-            users_gone=juju.users_gone,
-            user_ends_s=juju.user_ends_s,
-            applications_address=juju.addresses.applications,
-            public_address=public if public in engine.server_names else "",
             engine=engine,
             wanted=prepared.fingerprint if prepared else "",
             view=view,
             diverged=self._publisher.read_diverged(),
-            absent_since_s=self._workload.load_absences(),
+            absent_since_s=self._store.load().absences,
             now_s=int(time.time()),
             fresh_token=make_token(),
         )
         if moves := list_moves(facts):
-            facts = replace(facts, reached=self._workload.list_reached(sorted(moves)))
+            facts = replace(facts, reached=self._api.list_reachable(sorted(moves)))
         leaving = (peer.unit for peer in shown if peer.has_bad_disk)  # they vote to their end
         full = set(map(name_member, (*facts.bad_disks, *leaving)))
         return replace(facts, view=view.mark_full(full)) if view and full else facts
@@ -487,12 +511,12 @@ class Reconciler:
         units = self._goal_state
         if not needs_goal_state:
             units = PeerGoalState(units, self._charm.model)
-        return gather(self._charm, units, self._workload)
+        return gather(self._charm, units, self._host, self._store.load())
 
     def _fetch_supplies(self, juju: JujuFacts) -> Supplies:
         """Return the attached programs of the engine."""
         names = ENGINE_RESOURCES[juju.settings.engine]
-        files = fetch_attached(self._charm.model, self._workload, names, int(time.time()))
+        files = fetch_attached(self._charm.model, self._store, names, int(time.time()))
         return Supplies(
             self._charm.app.name,
             files,
@@ -509,7 +533,7 @@ def describe_full_disk(error: OSError) -> Condition:
     """Return what an error of `FULL_DISK` means to an operator."""
     state = "read-only" if error.errno == errno.EROFS else "full"
     place = f" ({error.filename})" if error.filename else ""
-    return Code.DISK_FULL.report(f"disk {state}: {error.strerror}{place}", "make room")
+    return Code.WRITE_FAILED.report(f"disk {state}: {error.strerror}{place}")
 
 
 def make_token() -> str:

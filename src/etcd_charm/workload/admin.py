@@ -13,7 +13,7 @@ from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, UserSpec
 from etcd_charm.cluster.interfaces.access import ALL_KEYS, READ_ALL_KEYS, ROOT
 from etcd_charm.cluster.interfaces.client_grants import ROLE
-from etcd_charm.workload import cluster_view
+from etcd_charm.workload import cluster_view, internal_errors
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from etcdwire.errors import NOT_CAPABLE
@@ -31,6 +31,7 @@ PROMOTE_PAUSE_S = 0.5
 CHANGE_TIMEOUT_S = 5.0
 """A membership change passes through Raft, maybe behind an election."""
 SNAPSHOT_TIMEOUT_S = 600.0
+PAGE_TIMEOUT_S = 60.0
 ALL_KEY_ROLES: Mapping[str, Literal["read", "readwrite"]] = {
     ALL_KEYS: "readwrite",
     READ_ALL_KEYS: "read",
@@ -68,14 +69,24 @@ class Admin:
     def _connect(self, url: str, timeout_s: float) -> Client:
         return Client([url], tls=self.tls, timeout_s=timeout_s)
 
-    def look(
+    def connect(self, urls: Sequence[str], timeout_s: float = PAGE_TIMEOUT_S) -> Client:
+        """Return a client for reading and writing keys."""
+        return Client(urls, tls=self.tls, timeout_s=timeout_s)
+
+    list_reachable = staticmethod(cluster_view.list_reached)
+
+    def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
+        """Send each voter harmless requests, and return the errors by member name."""
+        return internal_errors.check_all(view, self.tls)
+
+    def probe(
         self, own_url: str, peer_urls: Sequence[str], marks: cluster_view.Marks
     ) -> ClusterView | None:
         """Return the cluster as seen now, or `None` if no member answers."""
         if not self._certificate.is_file():
             return None
         urls = list(dict.fromkeys(url for url in (own_url, *peer_urls) if url))
-        return cluster_view.look(self._connect, urls, marks)
+        return cluster_view.probe(self._connect, urls, marks)
 
     def _ask(self, url: str, question: Callable[[Client], _Answer]) -> _Answer | None:
         """Ask one member; `None` if it does not answer."""
@@ -139,7 +150,7 @@ class Admin:
             else:
                 return
 
-    def remove(self, urls: Sequence[str], member_id: MemberId) -> None:
+    def remove_member(self, urls: Sequence[str], member_id: MemberId) -> None:
         """Take a member off the list; being off already is success."""
 
         def remove(client: Client) -> None:
@@ -164,11 +175,11 @@ class Admin:
                 return members
         raise Retry("no member answers")
 
-    def move_leader(self, url: str, heir: MemberId) -> None:
+    def transfer_leadership(self, leader_url: str, transferee: MemberId) -> None:
         """Ask the Raft leader to hand over."""
-        self._change([url], lambda client: client.move_leader(heir))
+        self._change([leader_url], lambda client: client.move_leader(transferee))
 
-    def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
+    def read_member_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         """Return the ids that each member lists by itself, `None` for a silent one."""
 
         def ask(url: str) -> frozenset[MemberId] | None:
@@ -177,10 +188,13 @@ class Admin:
 
         return cluster_view.ask_all(urls, ask)
 
-    def list_full(self, urls: Sequence[str]) -> list[str]:
-        """Return the members that refuse writes for want of room."""
-        said = cluster_view.ask_all(urls, lambda url: self._ask(url, cluster_view.is_disk_full))
-        return [url for url in urls if said[url]]
+    def list_full(self, view: ClusterView) -> frozenset[str]:
+        """Return the names of the voters whose disks have refused a write."""
+        names = {voter.client_urls[0]: voter.name for voter in view.voters if voter.is_reachable}
+        is_full = cluster_view.ask_all(
+            list(names), lambda url: self._ask(url, cluster_view.is_disk_full)
+        )
+        return frozenset(name for url, name in names.items() if is_full[url])
 
     def is_locked(self, url: str) -> bool:
         """Whether a member in plain http wants to know who asks, which only a certificate could tell."""

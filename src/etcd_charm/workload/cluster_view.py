@@ -17,7 +17,7 @@ from typing import TypedDict, TypeVar
 from urllib.parse import urlsplit
 
 from etcd_charm.cluster.facts import ClusterView, MemberId, MemberView, StandbyView
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 from etcdwire.data_classes import frozen
 from etcdwire.own_services.samples import SAMPLES_PATH, SamplesRequest, SamplesResponse
 from etcdwire.own_services.standby import (
@@ -123,7 +123,7 @@ class Marks:
         )
 
 
-def look(connect: Connect, urls: Sequence[str], marks: Marks) -> ClusterView | None:
+def probe(connect: Connect, urls: Sequence[str], marks: Marks) -> ClusterView | None:
     """Return the cluster as seen now, or `None` if no member answers."""
     said = ask_all(urls, lambda url: _ask_member(connect, url))
     ours = (one for url, one in said.items() if marks.fit(url, one))
@@ -160,7 +160,7 @@ def look(connect: Connect, urls: Sequence[str], marks: Marks) -> ClusterView | N
     )
 
 
-def note_quorum(memory: MemoryFile, view: ClusterView, now_s: int) -> None:
+def note_quorum(memory: StateStore, view: ClusterView, now_s: int) -> None:
     """Remember since when the quorum has been missing."""
     if view.has_quorum == bool(memory.load().no_quorum_since_s):
         memory.note(no_quorum_since_s=0 if view.has_quorum else now_s)

@@ -2,11 +2,11 @@
 
 from etcd_charm.cluster.facts import ClusterView
 from etcd_charm.workload import cluster_view, probes
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 from kvclient import ClientTLS
 
 
-def check_own(file: MemoryFile, tls: ClientTLS) -> None:
+def check_own(file: StateStore, tls: ClientTLS) -> None:
     """Probe this unit's member if it has counted internal errors, and remember what fails.
 
     A client's malformed request counts too, so the count alone proves nothing. Probing in every hook would

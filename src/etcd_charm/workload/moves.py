@@ -16,7 +16,7 @@ from etcd_charm.cluster.facts import ClusterView
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.workload.engines.interface import Addresses, Wanted
 from etcd_charm.workload.machine import host, listeners
-from etcd_charm.workload.machine.memory import Memory, MemoryFile
+from etcd_charm.workload.machine.state import StateStore, UnitState
 from etcdwire.data_classes import frozen
 
 
@@ -36,7 +36,7 @@ class FormerListeners:
 NOWHERE: Final = FormerListeners()
 
 
-def find_former(memory: Memory, wanted: Wanted) -> FormerListeners:
+def find_former(memory: UnitState, wanted: Wanted) -> FormerListeners:
     """Return where clients and members may still look for this one, other than where it is to be.
 
     A place that the machine has lost, or that another program has taken, is left out.
@@ -74,7 +74,7 @@ def find_former(memory: Memory, wanted: Wanted) -> FormerListeners:
     )
 
 
-def find_clash(memory: Memory, settings: Settings) -> tuple[Problem, ...]:
+def find_clash(memory: UnitState, settings: Settings) -> tuple[Problem, ...]:
     """Find a port for clients at which other members still look for this one.
 
     It cannot take both. Of two members neither leads without the other, so nobody could change the
@@ -98,7 +98,7 @@ def list_more(own_url: str, wanted: Wanted | None) -> tuple[str, ...]:
     return (wanted.client_url,) if own_url and wanted is not None else ()
 
 
-def note_places(memory: MemoryFile, view: ClusterView, wanted: Wanted | None) -> None:
+def note_places(memory: StateStore, view: ClusterView, wanted: Wanted | None) -> None:
     """Remember where the member list has the clients' URLs, and where members reach this one."""
     known = memory.load()
     if view.has_quorum:
@@ -113,7 +113,7 @@ def note_places(memory: MemoryFile, view: ClusterView, wanted: Wanted | None) ->
         memory.change(announced_url=announced)
 
 
-def add_former(memory: Memory, addresses: Addresses) -> Addresses:
+def add_former(memory: UnitState, addresses: Addresses) -> Addresses:
     """Add where members and clients may still go."""
     starts = (memory.serving_addresses, memory.former_addresses)
     peers = {
@@ -128,7 +128,7 @@ def add_former(memory: Memory, addresses: Addresses) -> Addresses:
     )
 
 
-def describe_start(memory: Memory, wanted: Wanted) -> Mapping[str, Any]:
+def describe_start(memory: UnitState, wanted: Wanted) -> Mapping[str, Any]:
     """Return what to remember of an engine that starts now."""
     addresses, settings = wanted.addresses, wanted.settings
     return {

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState, LogPosition, RebuildState
 from etcd_charm.workload.backups.restoring import Machine
@@ -17,12 +18,12 @@ def stop(machine: Machine, rebuild_id: str, token: str, storage: Path | None) ->
     """
     machine.service.stop()
     position = _read_position(machine, token, storage)
-    machine.memory.change(
+    machine.store.change(
         rebuild_id=rebuild_id,
         rebuild_state=RebuildState.STOPPED.value,
         log_term=position.term,
         log_index=position.index,
-        stopped_for=(*machine.memory.load().stopped_for, rebuild_id),
+        stopped_for=(*machine.store.load().stopped_for, rebuild_id),
     )
 
 
@@ -34,6 +35,8 @@ def _read_position(machine: Machine, token: str, storage: Path | None) -> LogPos
         if machine.data.read_state(token, storage) is not DataState.OURS or damage_file.read(data):
             return LogPosition()
         raise NeedsOperator(
+            Code.LOG_UNREADABLE,
             "the rebuild waits for this unit's log, which may be the most recent and cannot be "
-            f"read: repair it, or move the files of {data} away to go on without it ({error})"
+            f"read ({error})",
+            data=data,
         ) from error

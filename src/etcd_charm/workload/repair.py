@@ -14,9 +14,9 @@ from etcd_charm.cluster.members.repair import WINDOW_S
 from etcd_charm.cluster.steps import BeginRepair
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.engines import etcd_crashes
-from etcd_charm.workload.engines.interface import Maintenance
+from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.machine import damage_file
-from etcd_charm.workload.machine.memory import Memory
+from etcd_charm.workload.machine.state import UnitState
 from etcd_charm.workload.machine.storage import DATA
 
 logger = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ def inspect_data(
 def _diagnose_crash(machine: Machine) -> Damage | None:
     """Return the damage that keeps a member from starting, where the engine leaves no file."""
     member = machine.paths.data / "member"
-    has_served = machine.memory.load().first_start is None
+    has_served = machine.store.load().first_start is None
     if has_served and member.is_dir() and not any(member.glob("wal/*")):
         return Damage(Cause.DAMAGED, "the write-ahead log is missing")
     if machine.engine.name == "etcd":
@@ -48,7 +48,7 @@ def _diagnose_crash(machine: Machine) -> Damage | None:
     return None
 
 
-def read_history(memory: Memory) -> Repairs:
+def read_history(memory: UnitState) -> Repairs:
     """Return this machine's repairs."""
     started = ((int(member_id, 16), at_s) for member_id, at_s in memory.repairs.items())
     return Repairs(memory.is_repairing, tuple(sorted(started)))
@@ -60,10 +60,10 @@ def begin(machine: Machine, step: BeginRepair) -> None:
     machine.service.stop()
     if step.damage.cause is not Cause.EMPTY:
         damage_file.write(machine.paths.data, step.damage)
-    now_s, known = int(time.time()), machine.memory.load().repairs
+    now_s, known = int(time.time()), machine.store.load().repairs
     recent = {member_id: at_s for member_id, at_s in known.items() if now_s - at_s < WINDOW_S}
     recent.setdefault(f"{step.member_id:x}", now_s)
-    machine.memory.change(repairs=recent, is_repairing=True)
+    machine.store.change(repairs=recent, is_repairing=True)
 
 
 def finish(machine: Machine, members: Maintenance, view: ClusterView, name: str) -> None:
@@ -74,7 +74,7 @@ def finish(machine: Machine, members: Maintenance, view: ClusterView, name: str)
             shutil.rmtree(copy, ignore_errors=True)
     elif copies:
         logger.warning("keeping the copies of earlier repairs: the new data is not verified")
-    machine.memory.change(is_repairing=False)
+    machine.store.change(is_repairing=False)
 
 
 def _has_same_data(members: Maintenance, view: ClusterView, name: str) -> bool:

@@ -8,15 +8,15 @@ from etcd_charm.cluster.facts import ClusterView
 from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace
 from etcd_charm.cluster.usage import EarlyCompaction, Usage, add_sample, estimate_growth
 from etcd_charm.workload.admin import order_urls
-from etcd_charm.workload.engines.interface import Maintenance
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.interfaces import Maintenance
+from etcd_charm.workload.machine.state import StateStore
 from etcd_charm.workload.member_metrics import read_gauge
 
 SHORT_HISTORY_S: Final = 3600
 """How long the status mentions an early compaction by the charm: the default retention."""
 
 
-def measure(file: MemoryFile, metrics: bytes) -> Usage:
+def measure(file: StateStore, metrics: bytes) -> Usage:
     """Return the usage in a member's metrics, and remember its size for the trend."""
     memory, now_s = file.load(), int(time.time())
     in_use = "etcd_mvcc_db_total_size_in_use_in_bytes"
@@ -39,7 +39,7 @@ def measure(file: MemoryFile, metrics: bytes) -> Usage:
 
 
 def reclaim(
-    file: MemoryFile,
+    file: StateStore,
     members: Maintenance,
     step: CompactHistory | Defragment | DisarmNoSpace,
     view: ClusterView,

@@ -19,8 +19,8 @@ from etcd_charm.workload.engines.config_files import Rendered
 from etcd_charm.workload.engines.interface import Engine, Supplies
 from etcd_charm.workload.engines.service import Start
 from etcd_charm.workload.machine import damage_file, host
-from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import USER
+from etcd_charm.workload.machine.state import StateStore
 from etcdwire.data_classes import frozen
 
 START_S: Final = 90.0
@@ -41,7 +41,7 @@ class Verdict:
     has_started: bool = True
 
 
-def stage(engine: Engine, supplies: Supplies, file: MemoryFile) -> str:
+def stage(engine: Engine, supplies: Supplies, file: StateStore) -> str:
     """Install an engine beside the current one; return its version.
 
     Raises:
@@ -62,7 +62,7 @@ def stage(engine: Engine, supplies: Supplies, file: MemoryFile) -> str:
 
 def read_upgrade(machine: Machine) -> Upgrade:
     """Return the current and the staged build, and how the staged one has fared."""
-    memory, builds = machine.memory.load(), machine.engine.builds
+    memory, builds = machine.store.load(), machine.engine.builds
     has_failed = memory.failed_build == builds.staged.name
     return Upgrade(
         builds.current.name,

@@ -12,7 +12,8 @@ from pathlib import Path
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.workload.admin import Admin, ask_revision, read_roles, set_role
 from etcd_charm.workload.cluster_view import reword
-from etcd_charm.workload.engines.interface import Fingerprint, Maintenance
+from etcd_charm.workload.engines.interface import Fingerprint
+from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.machine import host
 from etcdwire import messages
 from etcdwire.errors import LEASE_EXISTS

@@ -76,7 +76,7 @@ def test_revert_previews_applies_and_can_be_undone(bench, cluster):
 def test_revert_reads_the_bucket_and_compares_values_there(bench, cluster, tmp_path_factory):
     """The backup has another value at the same revision, as after a rebuild."""
     b, state = related(bench)
-    folder, store = name_own_folder(state), b.engine.store
+    folder, store = name_own_folder(state), b.engine.bucket_store
     snapshot_id = f"{folder}/etcd-snapshot-2026-01-02-00.00.01.tar.gz"
     store.objects = {
         snapshot_id: b"",

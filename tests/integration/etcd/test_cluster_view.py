@@ -32,7 +32,7 @@ BUSY_S = 1.5
 
 def look(cluster: Cluster) -> ClusterView:
     marks = cluster_view.Marks(tuple(cluster.endpoints), frozenset())
-    view = cluster_view.look(
+    view = cluster_view.probe(
         lambda url, limit_s: Client([url], timeout_s=limit_s), cluster.endpoints, marks
     )
     assert view is not None
@@ -99,14 +99,14 @@ def test_another_cluster_at_a_lost_members_address_is_not_taken_for_ours(tmp_pat
                 cluster_view.Marks((), frozenset({before.cluster_id})),
                 cluster_view.Marks((), member_ids),
             ):
-                view = cluster_view.look(connect, urls, marks)
+                view = cluster_view.probe(connect, urls, marks)
                 assert view is not None
                 assert (view.cluster_id, view.leader_id) == (before.cluster_id, 0)
                 assert [one.name for one in view.members if one.is_reachable] == ["m0"]
                 assert list_client_urls(view) == (own.client_url,)
                 assert list_client_pairs(view) == (f"m0={own.client_url}",)
             own.kill()
-            assert cluster_view.look(connect, urls, marks) is None
+            assert cluster_view.probe(connect, urls, marks) is None
 
 
 @pytest.mark.parametrize("engine", ["raftkv", "etcd"])

@@ -36,8 +36,8 @@ from etcd_charm.workload.engines.interface import (
 )
 from etcd_charm.workload.engines.service import Service
 from etcd_charm.workload.key_files import KeyFiles
-from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import FirstStart, StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcd_charm.workload.upkeep import Upkeep
 from etcdwire import messages
@@ -120,7 +120,7 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wanted: Wanted) -> It
 
 
 def _has_quorum(admin: Admin, wanted: Wanted) -> bool:
-    view = admin.look(wanted.client_url, [], Marks((wanted.client_url,), frozenset()))
+    view = admin.probe(wanted.client_url, [], Marks((wanted.client_url,), frozenset()))
     return view is not None and view.has_quorum
 
 
@@ -227,7 +227,7 @@ def restore_snapshot(
     """Prepare a restore of a snapshot; return the machine, and the report."""
     admin, wanted = started
     paths = Paths(charm=ROOT, root=tmp_path)
-    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
+    memory, engine = StateStore(paths.memory), EtcdEngine(paths)
     data = DataDirectory(paths, memory)
     machine = restoring.Machine(paths, memory, data, engine, Service(engine.service), admin)
     options = RestoreOptions(
@@ -337,7 +337,7 @@ def test_an_etcd_from_which_a_standby_took_over_is_not_called_corrupt(started: S
     admin, wanted = started
     with Client([wanted.client_url], tls=admin.tls) as client:
         StoppedEtcd(client, make_mark(1, ["https://standby:2379"], 1))
-    view = admin.look(wanted.client_url, [], Marks((wanted.client_url,), frozenset()))
+    view = admin.probe(wanted.client_url, [], Marks((wanted.client_url,), frozenset()))
     assert view is not None
     assert view.is_fenced
     kinds = {
@@ -356,7 +356,7 @@ def test_restored_data_has_its_keys_of_v2_and_no_former_alarms_before_anything_s
 ) -> None:
     admin, wanted = started
     url, paths = wanted.client_url, Paths(charm=ROOT, root=tmp_path)
-    memory, engine = MemoryFile(paths.memory), EtcdEngine(paths)
+    memory, engine = StateStore(paths.memory), EtcdEngine(paths)
     wanted = dataclasses.replace(
         wanted, settings=dataclasses.replace(wanted.settings, enable_v2=serves_v2)
     )

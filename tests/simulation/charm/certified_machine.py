@@ -50,16 +50,16 @@ class CertifiedMachine(WholeMachine):
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         self._demand_room()
         now = to_time(self.model.now_s)
-        self.keys.renew(is_wanted=bool(self.renewals))
+        self.keys.renew(is_wanted=self.store.load().renews)
         authority = self.keys.write(wanted, now)
         requests = self.keys.keep_requests(wanted, now)
         self.keys.renew(is_wanted=False)
-        self.renewals = 0
+        self.store.change(renews=False)
         self._read_files()
         prepared = super().prepare(wanted, storage)
         return replace(prepared, server_authority=authority, requests=requests)
 
-    def replace_lapsed(self, wanted: Wanted) -> None:
+    def replace_lapsed(self, wanted: Wanted, now: object) -> None:
         self._demand_room()
         self.keys.replace_lapsed(wanted, to_time(self.model.now_s))
         self._read_files()

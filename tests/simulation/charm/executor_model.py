@@ -16,8 +16,9 @@ from unittest import mock
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, MemberView
-from etcd_charm.workload import executor, member_metrics, probes
+from etcd_charm.workload import internal_errors, local, member_metrics, probes
 from etcd_charm.workload.engines.interface import Fingerprint
+from etcd_charm.workload.interfaces import Workload
 from etcd_charm.workload.machine import host, listeners
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.fake_systemd import WRONG_VALUE, FakeSystemd, read_defect
@@ -52,7 +53,7 @@ class FakeApi:
                 return unit.cluster
         raise Retry("no member answers")
 
-    def look(self, own_url: str, peer_urls: Sequence[str], marks: object) -> ClusterView | None:
+    def probe(self, own_url: str, peer_urls: Sequence[str], marks: object) -> ClusterView | None:
         try:
             return self._reach((own_url, *peer_urls)).view()
         except Retry:
@@ -67,7 +68,7 @@ class FakeApi:
     def promote_within(self, urls: Sequence[str], member_id: MemberId, wait_s: int) -> None:
         self._reach(urls).promote(member_id)
 
-    def remove(self, urls: Sequence[str], member_id: MemberId) -> None:
+    def remove_member(self, urls: Sequence[str], member_id: MemberId) -> None:
         self._reach(urls).remove(member_id)
 
     def read_revision(self, url: str) -> int:
@@ -80,8 +81,11 @@ class FakeApi:
     def keep_access(self, urls: Sequence[str], access: Access) -> None:
         self._reach(urls).keep_auth(enabled=access.is_enabled)
 
-    def move_leader(self, url: str, heir: MemberId) -> None:
+    def transfer_leadership(self, url: str, transferee: MemberId) -> None:
         """The model's leader is the oldest member that runs."""
+
+    def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
+        return internal_errors.check_all(view, self.tls)
 
     def is_locked(self, url: str) -> bool:
         return False
@@ -118,8 +122,8 @@ class ExecutorModel(WholeModel):
             (host, "runs_from", lambda _: False),
             (listeners, "list_taken", frozenset),
             (shutil, "disk_usage", lambda _: SimpleNamespace(total=1 << 40, free=self.free_bytes)),
-            (executor, "Admin", lambda _: FakeApi(self)),
-            (executor, "Upkeep", lambda *_: FakeApi(self)),
+            (local, "Admin", lambda _: FakeApi(self)),
+            (local, "Upkeep", lambda *_: FakeApi(self)),
             (member_metrics, "fetch", lambda *_: b""),
             (probes, "has_leader", lambda _: self.scratch_defect not in ("crashes", "hangs")),
             (probes, "exercise", lambda _: FAULTS.get(self.scratch_defect)),
@@ -137,9 +141,9 @@ class ExecutorModel(WholeModel):
             stack.enter_context(mock.patch(name, fake))
         return stack
 
-    def open_workload(self, machine: FakeSystemd) -> executor.LocalWorkload:
+    def open_workload(self, machine: FakeSystemd) -> Workload:
         self.here = machine
-        return executor.LocalWorkload(machine.paths)
+        return local.open_workload(machine.paths)
 
     def _stop_service(self, name: str) -> None:
         cluster = self.here.actor.cluster

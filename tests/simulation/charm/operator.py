@@ -95,13 +95,13 @@ class Operator:
                 self.world.rotate()
             case "restore cancel" if facts.is_leader:
                 self.world.cancel_restore(facts)
-            case "pause" if facts.restore is None and are_others_healthy(facts):
+            case "pause" if facts.record.restore is None and are_others_healthy(facts):
                 unit.is_paused = facts.view is not None and len(facts.view.members) > 1
             case "resume":
                 unit.is_paused = False
             case "bootstrap-again":
                 is_unused = facts.view is None and not any(p.member_id for p in facts.peers)
-                claim = facts.claim
+                claim = facts.record.claim
                 is_unused = is_unused and not facts.silent_units
                 if not is_unused or claim is None or not facts.is_leader or facts.is_dying:
                     return

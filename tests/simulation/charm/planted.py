@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 from dataclasses import replace
 from typing import Any
+from unittest import mock
 
 import ops
 
@@ -12,6 +13,7 @@ from charm import EtcdCharm
 from etcd_charm.cluster.conditions import Report
 from etcd_charm.cluster.interfaces.tls import split_pem
 from etcd_charm.cluster.settings import load_settings
+from etcd_charm.reconcile.actions import dispatch
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.workload.engines.interface import Wanted
 from etcd_charm.workload.key_files import KeyFiles, read_text
@@ -31,13 +33,12 @@ class ForgetfulCharm(EtcdCharm):
         reconciler: Any = self._reconciler
         read, reconcile = reconciler.read_juju, reconciler._reconcile
 
-        def take_defaults() -> JujuFacts:
-            juju: JujuFacts = read()
+        def take_defaults(**how: bool) -> JujuFacts:
+            juju: JujuFacts = read(**how)
             settings, problems = load_settings(self.config)
-            order = replace(juju.restore, ordered_s=0) if juju.restore else None
-            if not problems:
-                return replace(juju, restore=order)
-            return replace(juju, settings=settings, has_settings=True, restore=order)
+            order = replace(juju.record.restore, ordered_s=0) if juju.record.restore else None
+            juju = replace(juju, record=replace(juju.record, restore=order))
+            return replace(juju, settings=settings, has_settings=True) if problems else juju
 
         def do_nothing() -> Report:
             juju = read()
@@ -45,8 +46,10 @@ class ForgetfulCharm(EtcdCharm):
             return report
 
         reconciler.read_juju, reconciler._reconcile = take_defaults, do_nothing
-        actions: Any = self._actions
-        actions._demand_options = lambda *_: None
+
+    def _on_action(self, event: ops.ActionEvent) -> None:
+        with mock.patch.object(dispatch, "_check_options"):
+            super()._on_action(event)
 
 
 class ForgetfulModel(WholeModel):
@@ -118,8 +121,8 @@ class HastyCharm(EtcdCharm):
         reconciler: Any = self._reconciler
         read = reconciler.read_juju
 
-        def pass_leavers_over() -> JujuFacts:
-            juju: JujuFacts = read()
+        def pass_leavers_over(**how: bool) -> JujuFacts:
+            juju: JujuFacts = read(**how)
             staying = tuple(unit for unit in juju.trust_awaited if unit in juju.units_alive)
             return replace(juju, trust_awaited=staying)
 

@@ -225,7 +225,9 @@ def forget_living_units(facts: Facts) -> LeaveDecision:
 
 def leave_before_the_record(facts: Facts) -> LeaveDecision:
     """A restorer stops as soon as it is removed, recorded or not."""
-    return LeaveDecision(Farewell.STOP) if facts.restore is not None else decide_leave(facts)
+    return (
+        LeaveDecision(Farewell.STOP) if facts.record.restore is not None else decide_leave(facts)
+    )
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcd_charm.cluster.backups.jobs import Job
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import (
@@ -36,7 +37,6 @@ from etcd_charm.cluster.steps import (
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.engines.interface import (
     REVISION_MARGIN,
-    FollowedOptions,
     Prepared,
     Proof,
     RestoreOptions,
@@ -44,7 +44,8 @@ from etcd_charm.workload.engines.interface import (
     SnapshotFile,
     Wanted,
 )
-from tests.unit.etcd_charm.fake_engine import FakeEngine
+from etcd_charm.workload.machine.state import UnitState
+from tests.unit.etcd_charm.fake_engine import FakeEngine, FakeStateStore
 
 if TYPE_CHECKING:
     from tests.simulation.charm.actors import Unit
@@ -57,6 +58,23 @@ SCHEDULED = Job.SCHEDULED_SNAPSHOT.value
 JOBS = tuple(job.value for job in Job)
 
 
+class ActorStore(FakeStateStore):
+    """Shares with the simulated machine what both know."""
+
+    def __init__(self, model: WholeModel, actor: Unit) -> None:
+        super().__init__()
+        self._model, self._actor = model, actor
+
+    def load(self) -> UnitState:
+        return replace(self.state, paused=self._actor.is_paused, has_left=self._actor.has_left)
+
+    def save(self, state: UnitState) -> None:
+        if state.options != self.state.options:
+            self._model.note_options()
+        self._actor.is_paused, self._actor.has_left = state.paused, state.has_left
+        self.state = state
+
+
 class WholeMachine(FakeEngine):
     """A machine in a `WholeModel`."""
 
@@ -67,6 +85,7 @@ class WholeMachine(FakeEngine):
         super().__init__(actor.name)
         self.model = model
         self.actor = actor
+        self.store = ActorStore(model, actor)
         self.scratch = folder
         self.is_full = False
         """Whether the disk takes no files."""
@@ -84,10 +103,6 @@ class WholeMachine(FakeEngine):
         """Where the data of that restore begins."""
         self.target: Path | None = None
         """Where the present data is archived when a restore replaces it."""
-
-    def save_options(self, followed: FollowedOptions) -> None:
-        self.model.note_options()
-        super().save_options(followed)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         self._demand_room()
@@ -128,7 +143,7 @@ class WholeMachine(FakeEngine):
         is_joining = own is not None and own.is_learner and own.is_running
         return is_joining and cluster is not None and not cluster.has_quorum()
 
-    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
+    def probe_cluster(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         """Ask the own member, those that others show, and those that were there before."""
         doors = [self.actor] if own_url and self.actor.is_running else []
         doors += [unit for unit in self.model.present if unit.client_url in peers]
@@ -215,10 +230,10 @@ class WholeMachine(FakeEngine):
 
     # --- what actions ask for ---
 
-    def hand_over(self, own_url: str, heir: MemberId) -> None:
+    def transfer_leadership(self, own_url: str, transferee: MemberId) -> None:
         """The model's leader is whoever answers."""
 
-    def ask_removal(self, helper_url: str, leaver: MemberId) -> None:
+    def remove_member(self, urls: Sequence[str], leaver: MemberId) -> None:
         cluster = self.model.reach(self.actor)
         if cluster is None:
             raise Retry("no member answers")
@@ -226,13 +241,13 @@ class WholeMachine(FakeEngine):
             self.model.check_spared(self.actor, is_leaving=True)
         cluster.remove(leaver)
 
-    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
+    def list_reachable(self, urls: Sequence[str]) -> frozenset[str]:
         return self.model.list_reached(urls)
 
     def list_full(self, view: ClusterView) -> frozenset[str]:
         return self.model.list_full()
 
-    def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
+    def read_member_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         cluster = self.model.reach(self.actor)
         return {url: frozenset(cluster.members) if cluster else None for url in urls}
 
@@ -253,12 +268,6 @@ class WholeMachine(FakeEngine):
 
     def start(self) -> None:
         self.model.start(self.actor)
-
-    def pause(self, *, paused: bool) -> None:
-        self.actor.is_paused = paused
-
-    def remember_leaving(self) -> None:
-        self.actor.has_left = True
 
     def set_role(self, urls: Sequence[str], name: str, role: str) -> None:
         if role not in ("all-keys", "readers"):
@@ -338,4 +347,6 @@ def read_writes(source: Path) -> frozenset[int]:
     try:
         return frozenset(json.loads(source.read_text()))
     except ValueError as error:
-        raise NeedsOperator(f"{source} is damaged or incomplete: {error}") from error
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, f"{source} is damaged or incomplete: {error}"
+        ) from error

@@ -27,7 +27,7 @@ from etcd_charm.cluster.members.restore import GATHER_S
 from etcd_charm.cluster.settings import Settings, choose_timing, load_settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.reconcile.relations import bags
-from etcd_charm.workload.engines.interface import Workload
+from etcd_charm.workload.interfaces import Workload
 from tests.kit.charm_facts import make_facts
 from tests.simulation.charm.actors import BROKEN, AppBag, Unit
 from tests.simulation.charm.cluster_model import Cluster
@@ -224,7 +224,7 @@ class WholeModel(Machines):
 
     def open_workload(self, machine: WholeMachine) -> Workload:
         """Return what one hook works with."""
-        return machine
+        return machine.workload
 
     def remove_unit(self, name: UnitName) -> None:
         actor, agent = self.units[name], self.agents[name]

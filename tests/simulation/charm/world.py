@@ -122,7 +122,7 @@ class World(Machines):
 
     def cancel_restore(self, facts: Facts) -> None:
         """Have the leader give a restore up, unless the restored data serves already."""
-        order = facts.restore
+        order = facts.record.restore
         late = (restore.SWAPPED, RestoreState.RESTORED.value)
         if order is not None and restore.read_state(facts, order) not in late:
             self.app.restore = restore.cancel(facts, order)

@@ -20,6 +20,7 @@ from scenario import _runtime
 from charm import EtcdCharm
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import UnitName
+from etcd_charm.workload.interfaces import Workload
 from tests.unit.etcd_charm.fake_engine import FakeEngine
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -147,8 +148,8 @@ def bench(tmp_path: Path) -> Callable[..., Bench]:
         goal_state = FakeGoalState(units or {f"etcd/{unit_id}": "active"})
 
         class CharmUnderTest(EtcdCharm):
-            def make_workload(self) -> FakeEngine:
-                return engine
+            def make_workload(self) -> Workload:
+                return engine.workload
 
             def make_goal_state(self) -> FakeGoalState:
                 return goal_state

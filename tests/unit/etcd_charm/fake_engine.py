@@ -1,4 +1,4 @@
-"""One fake for the border `workload.engines.interface.Workload`: a machine without files or services.
+"""The fake of the interfaces in `workload.interfaces`: a machine without files or services.
 
 It keeps what it was told and answers with the facts that a test sets. The cluster behind it is
 the model of the simulation, so that steps have their real consequences.
@@ -14,7 +14,7 @@ from typing import IO
 
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.backups.records import BackupSummary
-from etcd_charm.cluster.conditions import Condition
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.damage import Cause, Damage
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.errors import NeedsOperator, Retry
@@ -52,12 +52,11 @@ from etcd_charm.cluster.steps import (
     SwapRestored,
     UpdateMember,
 )
-from etcd_charm.workload.backups.interface import Archiving
 from etcd_charm.workload.engines.interface import (
     Addresses,
+    Archiving,
     Fingerprint,
     Followed,
-    FollowedOptions,
     Prepared,
     Proof,
     RestoreOptions,
@@ -67,7 +66,9 @@ from etcd_charm.workload.engines.interface import (
     Supplies,
     Wanted,
 )
-from etcdwire.errors import Code
+from etcd_charm.workload.interfaces import Workload
+from etcd_charm.workload.machine.state import StateStore, UnitState
+from etcdwire import errors
 from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
 from kvbackup.archiver.report import ArchiveReport
 from kvbackup.storage.bucket import Bucket
@@ -96,7 +97,7 @@ class FakeKeys:
         self.revisions: list[int] = []
 
     def call(self, *_: object) -> None:
-        raise RequestError(Code.UNIMPLEMENTED, "it notes no times")
+        raise RequestError(errors.Code.UNIMPLEMENTED, "it notes no times")
 
     def range(self, request: RangeRequest) -> RangeResponse:
         if self.refusal:
@@ -105,9 +106,21 @@ class FakeKeys:
         return RangeResponse(kvs=[KeyValue(b"k", value=self.value)])
 
 
+class FakeStateStore(StateStore):
+    def __init__(self) -> None:
+        self.state = UnitState()
+
+    def load(self) -> UnitState:
+        return self.state
+
+    def save(self, state: UnitState) -> None:
+        self.state = state
+
+
 class FakeEngine:
     def __init__(self, unit: str = "etcd/0") -> None:
         self.unit = UnitName(unit)
+        self.store = FakeStateStore()
         self.etcd_program = Path("/nonexistent/etcd")
         self.cluster: Cluster | None = None
         self.is_running = False
@@ -115,9 +128,7 @@ class FakeEngine:
         self.damage = Damage(Cause.DIVERGED)
         self.started_with = ""
         self.founded_token = ""
-        self.has_left = False
         self.diagnosis = "Nothing unusual."
-        self.absences: tuple[tuple[MemberId, int], ...] = ()
         self.heirs: list[MemberId] = []
         self.prepared: list[Wanted] = []
         self.steps: list[Step] = []
@@ -139,12 +150,8 @@ class FakeEngine:
         self.has_swapped = False
         self.engine = ""
         self.lacks = ""
-        self.flaws: tuple[Condition, ...] = ()
-        self.missing_resources: dict[str, int] = {}
         self.unsigned: set[str] = set()
         """Addresses that a related authority has not put into the server certificate."""
-        self.is_paused = False
-        self.issued = ""
         self.outlived = ""
         self.rebuild_id = ""
         self.rebuild_state = RebuildState.NONE
@@ -160,7 +167,6 @@ class FakeEngine:
         self.roles: dict[str, list[str]] = {}
         """Roles that differ from those that the charm has granted."""
         self.restored_roles: dict[str, list[str]] | None = None
-        self.renewals = 0
         self.lapse_checks = 0
         self.proof_hash = 5
         self.access: list[Access] = []
@@ -169,7 +175,6 @@ class FakeEngine:
         """A look after a step meets an election, until the test says otherwise."""
         self.taken_ports: set[int] = set()
         """Ports that other programs of the machine have."""
-        self.options = FollowedOptions()
         self.watches_options = False
         self.options_seen: object = None
         self.looks_count = 0
@@ -185,7 +190,7 @@ class FakeEngine:
         self.installed = 0
         self.neighbour = ""
         self.metrics_port = 0
-        self.store = FakeStore()
+        self.bucket_store = FakeStore()
         self.live_keys, self.restored_keys = FakeKeys(), FakeKeys()
         self.bucket: Bucket | None = None
 
@@ -210,7 +215,7 @@ class FakeEngine:
     def occupy(self, unit: str) -> None:
         assert not self.neighbour
 
-    def find_flaws(
+    def check_options(
         self, unit: str, settings: Settings, addresses: Addresses
     ) -> tuple[Problem, ...]:
         ports = {"port": settings.client_port, "management_port": settings.peer_port}
@@ -221,18 +226,12 @@ class FakeEngine:
         if has_changed or not is_wanted:
             self.options_seen = None
 
-    def load_options(self) -> FollowedOptions:
-        return self.options
-
-    def load_followed(self) -> Followed | None:
+    def read_followed(self) -> Followed | None:
         return self.prepared[-1].followed if self.prepared else None
-
-    def save_options(self, followed: FollowedOptions) -> None:
-        self.options = followed
 
     def install(self, engine: str, supplies: Supplies) -> str:
         if self.lacks:
-            raise NeedsOperator(self.lacks)
+            raise NeedsOperator(Code.ENGINE_UNUSABLE, self.lacks)
         self.installed += 1
         self.engine = engine
         return "0.1.0"
@@ -252,7 +251,7 @@ class FakeEngine:
         return EngineFacts(
             server_names=frozenset(served) - self.unsigned,
             is_running=self.is_running,
-            is_paused=self.is_paused,
+            is_paused=self.store.load().paused,
             disk=self.disk,
             expires_in_days=self.expires_in_days,
             client_url=self.client_url,
@@ -264,7 +263,7 @@ class FakeEngine:
             damage=self.damage if self.data is DataState.DAMAGED else None,
             started_with=self.started_with,
             founded_token=self.founded_token,
-            has_left=self.has_left,
+            has_left=self.store.load().has_left,
             restore_id=self.restored[-1].restore_id if self.restored else "",
             restore_state=self.restore_state,
             has_swapped=self.has_swapped,
@@ -273,10 +272,10 @@ class FakeEngine:
     def check_requests(self) -> None:
         """Its member gives no internal errors but those of `probe_members`."""
 
-    def probe_members(self, view: ClusterView) -> Mapping[str, str]:
+    def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
         return self.internal_errors
 
-    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
+    def probe_cluster(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
         self.looks_count += 1
         is_reached = bool(own_url or peers or self.doors)
         view = self.cluster.view() if self.cluster and is_reached else None
@@ -351,20 +350,20 @@ class FakeEngine:
         assert self.cluster is not None
         return self.cluster
 
-    def hand_over(self, own_url: str, heir: MemberId) -> None:
-        self._cluster.history.append(f"lead {heir}")
+    def transfer_leadership(self, own_url: str, transferee: MemberId) -> None:
+        self._cluster.history.append(f"lead {transferee}")
 
     def promote_standby(self, urls: Sequence[str], *, force: bool) -> int:
         self.cared.append(("promote", tuple(urls), force))
         return 42
 
-    def ask_removal(self, helper_url: str, leaver: MemberId) -> None:
+    def remove_member(self, urls: Sequence[str], leaver: MemberId) -> None:
         self._cluster.remove(leaver)
 
-    def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
+    def read_member_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
         return {url: frozenset(self._cluster.members) for url in urls}
 
-    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
+    def list_reachable(self, urls: Sequence[str]) -> frozenset[str]:
         return frozenset(urls)
 
     def list_full(self, view: ClusterView) -> frozenset[str]:
@@ -378,8 +377,8 @@ class FakeEngine:
         self.is_running = True
 
     @property
-    def maintenance(self) -> "FakeEngine":
-        return self
+    def workload(self) -> Workload:
+        return Workload(self, self, self, self, self, self, self, self.store)
 
     def diagnose(self, urls: Sequence[str], *, since: str, at: str) -> str:
         self.cared.append(("diagnose", since, at))
@@ -410,10 +409,7 @@ class FakeEngine:
         roles |= self.roles
         return {name: roles[name] for name in names if name in roles}
 
-    def renew_certificates(self) -> None:
-        self.renewals += 1
-
-    def replace_lapsed(self, wanted: Wanted) -> None:
+    def replace_lapsed(self, wanted: Wanted, now: object) -> None:
         self.lapse_checks += 1
 
     def disarm_alarms(self, urls: Sequence[str], *, only_nospace: bool = False) -> int:
@@ -437,7 +433,7 @@ class FakeEngine:
 
     def verify_snapshot(self, wanted: Wanted, storage: Path | None, source: Path) -> Proof:
         if self.lacks:
-            raise NeedsOperator(self.lacks)
+            raise NeedsOperator(Code.BACKUP_FAILING, self.lacks)
         self.prepare(wanted, storage)
         return Proof(12, self.proof_hash, 3)
 
@@ -448,41 +444,11 @@ class FakeEngine:
     def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
         return (SnapshotEntry(target / "etcd-snapshot-1.tar.gz", 69_000, "2026-01-02"),)
 
-    def load_issued(self) -> str:
-        return self.issued
-
-    def save_issued(self, issued: str) -> None:
-        self.issued = issued
-
-    def load_missing_resources(self) -> Mapping[str, int]:
-        return self.missing_resources
-
-    def save_missing_resources(self, missing: Mapping[str, int]) -> None:
-        self.missing_resources = dict(missing)
-
-    def load_flaws(self) -> tuple[Condition, ...]:
-        return self.flaws
-
-    def save_flaws(self, flaws: Sequence[Condition]) -> None:
-        self.flaws = tuple(flaws)
-
-    def pause(self, *, paused: bool) -> None:
-        self.is_paused = paused
-
-    def remember_leaving(self) -> None:
-        self.has_left = True
-
-    def remove(self, unit: str) -> None:
+    def remove_unit(self, unit: str) -> None:
         self.removed = True
 
     def note_outlived(self, rebuild_id: str) -> None:
         self.outlived = rebuild_id
-
-    def load_absences(self) -> tuple[tuple[MemberId, int], ...]:
-        return self.absences
-
-    def save_absences(self, absences: tuple[tuple[MemberId, int], ...]) -> None:
-        self.absences = absences
 
     def schedule_wake(self, unit: str, after_s: int, reason: str) -> None:
         self.wakes.append((after_s, reason))
@@ -498,7 +464,7 @@ class FakeEngine:
         self, wanted: Wanted, storage: Path | None, options: RestoreOptions
     ) -> RestoreReport:
         if self.lacks:
-            raise NeedsOperator(self.lacks)
+            raise NeedsOperator(Code.BACKUP_FAILING, self.lacks)
         self.prepare(wanted, storage)
         self.restored.append(options)
         self.restore_state = RestoreState.READY
@@ -525,7 +491,7 @@ class FakeEngine:
 
     def open_store(self, bucket: Bucket) -> FakeStore:
         self.bucket = bucket
-        return self.store
+        return self.bucket_store
 
     def open_snapshot(self, path: Path) -> IO[bytes]:
         return io.BytesIO(b"data")
@@ -564,7 +530,7 @@ class FakeEngine:
         self.cared.append((job.value, unit, True))
 
     def check_bucket(self, bucket: Bucket) -> str:
-        return self.store.problem
+        return self.bucket_store.problem
 
     def show_metrics(
         self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]

@@ -22,6 +22,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import KeepAccess, WokenBy
 from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.workload.certificates import AUTHORITY_DAYS
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_decisions import facts, member, view
@@ -37,7 +38,7 @@ def test_users_and_the_switch_come_in_one_step_users_first():
     decision = decide_access(known)
     assert decision.step == KeepAccess(Access(True, (UserSpec("db-app-1", "all-keys"),)))
     assert decision.record == "on db-app-1=all-keys without "
-    done = dataclasses.replace(known, access=decision.record)
+    done = change_facts(known, access=decision.record)
     assert decide_access(done).step is None
 
 
@@ -51,7 +52,7 @@ def test_a_hook_that_fails_after_it_turned_the_switch_leaves_no_wrong_record(aut
     assert not plan.steps
     assert plan.app.access == UNKNOWN
     assert plan.waiting.woken_by is WokenBy.TIMER
-    changed_back = dataclasses.replace(
+    changed_back = change_facts(
         known, access=UNKNOWN, settings=Settings(auth_enabled=not auth_enabled)
     )
     assert decide(changed_back).steps == (KeepAccess(Access(not auth_enabled, ())),)
@@ -85,7 +86,7 @@ def test_auth_stays_on_while_this_unit_trusts_an_application(option):
     plan = decide(known)
     assert not plan.steps
     assert plan.waiting.woken_by is WokenBy.TIMER
-    assert decide(dataclasses.replace(known, client_trust=frozenset())).app.access == UNKNOWN
+    assert decide(change_facts(known, client_trust=frozenset())).app.access == UNKNOWN
 
 
 def test_auth_stays_on_while_a_unit_that_leaves_trusts_an_application():

@@ -17,9 +17,9 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.interfaces.buckets import TERMS
 from etcd_charm.workload.backups import archive_service as service
 from etcd_charm.workload.backups.archive_service import replay
-from etcd_charm.workload.backups.interface import Archiving
 from etcd_charm.workload.backups.room import MEMBER_BYTES, open_sparing
 from etcd_charm.workload.backups.snapshots import pack_snapshot
+from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine import charm_metrics, host, http_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
@@ -577,7 +577,7 @@ def test_a_replay_tells_whether_the_engine_could_compare_histories(first, tmp_pa
 @pytest.mark.parametrize("is_unchecked", [True, False])
 def test_an_action_warns_of_histories_that_were_not_compared(bench, store, action, is_unchecked):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     b.engine.replay_changes = lambda source, *_: (source, is_unchecked)
     warning = act(b, state, action, revision=12).get("warning", "")
     assert ("00.00.01.tar.gz and the changes after it" in warning) == is_unchecked
@@ -693,7 +693,7 @@ def place_in(state: testing.State, store: FakeStore) -> FakeStore:
 
 def test_restore_goes_to_a_time_or_a_revision(bench, store, tmp_path):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     listed = act(b, state, "list-snapshots")
     assert listed["restorable"] == (
         f"2026-01-02 (revision 5) to {format_time(NOON + 30)} (revision 30)"
@@ -714,7 +714,7 @@ def test_restore_goes_to_a_time_or_a_revision(bench, store, tmp_path):
 
 def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(bench, store):
     b, state = related(bench)
-    b.engine.store = store
+    b.engine.bucket_store = store
     with pytest.raises(testing.ActionFailed, match="see the result restorable"):
         act(b, state, "restore", revision=12)
     act(b, state, "restore", revision=12, id="app/etcd-snapshot-2026-01-02-00.00.01.tar.gz")
@@ -726,7 +726,7 @@ def test_a_revision_from_before_a_restore_of_etcd_is_not_taken_for_the_present_o
     b, state = related(bench)
     state, bag = replace(state, config={"engine": "etcd"}), state.get_relations("cluster")[0]
     bag.local_app_data["claim"] = bag.local_app_data["claim"].replace("raftkv", "etcd")
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     for words in ({}, {"time": format_time(NOON + 99)}):
         with pytest.raises(testing.ActionFailed, match="see the result restorable"):
             act(b, state, "restore", revision=12, **words)
@@ -740,7 +740,7 @@ def test_a_revision_from_before_a_restore_of_etcd_is_not_taken_for_the_present_o
 def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(bench, store):
     b, state = related(bench)
     set_aside(store)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     with pytest.raises(testing.ActionFailed, match=r"before a rebuild.*use id=.*00.00.01"):
         act(b, state, "restore", revision=12)
     listed = act(b, state, "list-snapshots")["restorable"]
@@ -768,7 +768,7 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
     """Revisions 16 to 30 were lost, and with them the second snapshot."""
     b, state = related(bench)
     rebuild(store, 15, (11, 26), (27, 80))
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     words = {
         "revision": point.get("revision"),
         "time": format_time(NOON + point.get("time", 0)),
@@ -782,7 +782,7 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
 def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, store, second):
     b, state = related(bench)
     rebuild(store, 15, (16, 25))
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
 
     def refuse(*_):
         raise BackupError("name that revision to go there")
@@ -795,7 +795,7 @@ def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, s
 @pytest.mark.parametrize("cluster", ["1", "2"])
 def test_who_is_offered_the_end_of_a_former_cluster_is_told_so(bench, store, cluster):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     state.get_relations("cluster")[0].local_app_data["cluster-id"] = cluster
 
     def refuse(*_):
@@ -814,8 +814,8 @@ def test_a_time_in_a_branch_that_the_bucket_never_knew_names_no_other_history(be
     for second in (40, 50, 60):
         branch = make_branch(branch, NOON + second, 10)
     Repository(store, "app").begin(name_history(1, branch))
-    b.engine.store = place_in(state, store)
-    named = {"id": min(b.engine.store.places)}
+    b.engine.bucket_store = place_in(state, store)
+    named = {"id": min(b.engine.bucket_store.places)}
     for second, words in ((45, {}), (55, {}), (55, named)):
         with pytest.raises(testing.ActionFailed, match="see the result restorable"):
             act(b, state, "restore", revision=12, time=format_time(NOON + second), **words)
@@ -829,7 +829,7 @@ def test_a_former_history_has_no_changes_from_after_its_end(bench, store, spans)
     rebuild(store, 30, (31, 70))
     for span in spans:
         Repository(store, "app").write_segment("1", name_segment(*span), make_segment(*span))
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     act(b, state, "restore", revision=65, time=format_time(NOON + 50))
     assert b.engine.replayed[0][-1] == name_segment(31, 60), "the replay says where that ends"
 
@@ -838,9 +838,9 @@ def test_a_snapshot_from_after_a_rebuild_does_not_answer_for_a_time_before_it(be
     b, state = related(bench)
     name = "app/etcd-snapshot-2026-01-02-00.00.04.tar.gz"
     store.objects[name], store.places[name] = b"", f"{rebuild(store, 15, (16, 25))}/15/15"
-    b.engine.store = place_in(state, store)
-    name = max(b.engine.store.places)
-    b.engine.store.made[name] = format_time(NOON + 61)
+    b.engine.bucket_store = place_in(state, store)
+    name = max(b.engine.bucket_store.places)
+    b.engine.bucket_store.made[name] = format_time(NOON + 61)
     with pytest.raises(testing.ActionFailed, match="see the result restorable"):
         act(b, state, "restore", revision=20, time=format_time(NOON + 25), id=name)
 
@@ -850,15 +850,15 @@ def test_a_later_history_does_not_answer_for_a_time_before_it(bench, store, is_n
     """The bucket ends where the survivor was. Whether more was written until the rebuild is unknown."""
     b, state = related(bench)
     rebuild(store, 30, (31, 70))
-    b.engine.store = place_in(state, store)
-    words = {"id": min(b.engine.store.places)} if is_named else {}
+    b.engine.bucket_store = place_in(state, store)
+    words = {"id": min(b.engine.bucket_store.places)} if is_named else {}
     with pytest.raises(testing.ActionFailed, match="after the last archived change, revision 30 "):
         act(b, state, "restore", time=format_time(NOON + 50), **words)
 
 
 def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild(bench, store):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     state.get_relations("cluster")[0].local_app_data["branch"] = make_branch("", NOON + 60, 15)
     act(b, state, "restore", revision=25)
     assert b.engine.replayed[0] == [name_segment(1, 10), name_segment(11, 15)], "it ends there"
@@ -867,7 +867,7 @@ def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild
 def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
     b, state = related(bench)
     rebuild(store, 30, (31, 70))
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"] == (
         f"2026-01-02 (revision 5) to {format_time(NOON + 70)} (revision 70)\n"
         f"not by time: after {format_time(NOON + 30)} and up to {format_time(NOON + 60)}, "
@@ -880,7 +880,7 @@ def test_what_a_former_key_opens_is_listed_with_it(bench, store):
     for first, key in ((31, KEY), (41, "")):
         span = (first, first + 9)
         Repository(store, "app", key).write_segment("1", name_segment(*span), make_segment(*span))
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"] == (
         f"2026-01-02 (revision 5) to {format_time(NOON + 30)} (revision 30), "
         "then with another snapshot-key"
@@ -891,7 +891,7 @@ def test_a_key_that_came_back_is_listed_with_both_its_times(bench, store):
     b, state = related(bench)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
     Repository(store, "app", KEY).write_segment("1", name_segment(11, 20), make_segment(11, 20))
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     later, earlier = act(b, state, "list-snapshots")["restorable"].splitlines()
     assert later == f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)"
     assert earlier.endswith("(revision 10), then with another snapshot-key")
@@ -902,15 +902,15 @@ def test_an_unreadable_segment_hides_no_later_snapshot(bench, store, monkeypatch
     b, state = related(bench)
     name = f"app/changes/1/{name_segment(11, 20)}"
     store.objects[f"{name}.enc"] = store.objects.pop(name)
-    b.engine.store = place_in(state, store)
-    read_many = b.engine.store.read_many
+    b.engine.bucket_store = place_in(state, store)
+    read_many = b.engine.bucket_store.read_many
 
     def refuse(names, *size_bytes):
         if any(one.endswith(".enc") for one in names):
             raise BackupError("InvalidRange")
         return read_many(names, *size_bytes)
 
-    monkeypatch.setattr(b.engine.store, "read_many", refuse)
+    monkeypatch.setattr(b.engine.bucket_store, "read_many", refuse)
     assert act(b, state, "list-snapshots")["restorable"].splitlines() == [
         f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)",
         "not known: from 2026-01-02 on: InvalidRange",
@@ -921,7 +921,7 @@ def test_a_damaged_segment_hides_no_snapshot(bench, store):
     b, state = related(bench)
     name = name_segment(21, 30)
     store.objects[f"app/changes/1/{name}"] = b""
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     results = act(b, state, "list-snapshots")
     assert results["output"].count("id=") == 3
     assert results["restorable"].startswith("not known: from 2026-01-02 on: ")
@@ -943,7 +943,7 @@ def test_a_rebuild_begins_a_branch_where_its_survivor_was(bench):
     history = name_history(b.engine.cluster.cluster_id, b.engine.archiving.branch)
     assert parse_history(history).shared == b.engine.read_revision("url")
     snapshot_id = act(b, state, "snapshot")["snapshot"]["id"]
-    assert b.engine.store.places[snapshot_id].startswith(f"{history}/")
+    assert b.engine.bucket_store.places[snapshot_id].startswith(f"{history}/")
 
 
 def test_the_leader_begins_one_branch_for_an_archiver_that_asks_for_it(bench):
@@ -961,7 +961,7 @@ def test_snapshots_are_listed_beside_changes_with_a_former_key(bench, store):
     for span in ((1, 10), (21, 30)):
         data = store.objects.pop(f"app/changes/1/{name_segment(*span)}")
         Repository(store, "app", KEY).write_segment("1", name_segment(*span), data)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"].startswith("not with this snapshot-key")
 
 
@@ -976,7 +976,7 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(bench, store, s
         builder.add([(revision << 21, row)], NOON + revision, is_late=is_late)
     store.objects[f"app/changes/1/{name_segment(21, 30)}"] = builder.finish({})
     store.places["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_place(1, 20, 20)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     when = format_time(NOON + second)
     if is_late:
         with pytest.raises(testing.ActionFailed, match="the archive does not know"):
@@ -992,9 +992,9 @@ def test_changes_are_restored_as_far_back_as_they_are_kept(bench, store, is_name
     for number in range(LOOKED_AT):
         name = f"app/etcd-snapshot-2026-01-02-00.01.{number:02}.tar.gz"
         store.objects[name], store.places[name] = b"", format_place(1, 25, 25)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     if is_named:
-        act(b, state, "restore", revision=12, id=min(b.engine.store.places))
+        act(b, state, "restore", revision=12, id=min(b.engine.bucket_store.places))
     else:
         act(b, replace(state, config={"snapshot-retention": 30}), "restore", revision=12)
     assert b.engine.replayed[1] == ["--to-revision=12"]
@@ -1005,9 +1005,9 @@ def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(benc
     """It was taken in the second of the mistake, or the bucket's clock is behind."""
     b, state = related(bench)
     store.places["app/etcd-snapshot-2026-01-02-00.00.02.tar.gz"] = format_place(1, 15, 15)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     snapshot_id = f"{name_own_folder(state)}/etcd-snapshot-2026-01-02-00.00.02.tar.gz"
-    b.engine.store.made[snapshot_id] = when = format_time(NOON + made)
+    b.engine.bucket_store.made[snapshot_id] = when = format_time(NOON + made)
     act(b, state, "restore", time=when)
     assert b.engine.replayed[1] == [f"--to-revision={made - 1}"]
     assert name_segment(1, 10) in b.engine.replayed[0]
@@ -1017,8 +1017,10 @@ def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(benc
 
 def test_a_copied_bucket_goes_back_to_times_before_the_copy(bench, store):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
-    b.engine.store.made = dict.fromkeys(b.engine.store.places, format_time(NOON + 86_400))
+    b.engine.bucket_store = place_in(state, store)
+    b.engine.bucket_store.made = dict.fromkeys(
+        b.engine.bucket_store.places, format_time(NOON + 86_400)
+    )
     assert act(b, state, "list-snapshots")["restorable"].startswith("2026-01-02 00:00:01 UTC")
     act(b, state, "restore", time=format_time(NOON + 15))
     assert b.engine.replayed[1] == ["--to-revision=14"]
@@ -1028,7 +1030,7 @@ def test_a_copied_bucket_goes_back_to_times_before_the_copy(bench, store):
 def test_what_is_restorable_on_both_sides_of_a_gap_is_listed(bench, store):
     b, state = related(bench)
     del store.objects[f"app/changes/1/{name_segment(11, 20)}"]
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     assert act(b, state, "list-snapshots")["restorable"].splitlines() == [
         f"2026-01-02 (revision 22) to {format_time(NOON + 30)} (revision 30)",
         f"2026-01-02 (revision 5) to {format_time(NOON + 10)} (revision 10)",
@@ -1044,7 +1046,7 @@ def test_a_gap_is_not_taken_for_the_end_of_the_changes(bench, store, point, is_m
     store.objects[name] = b""
     if is_missing:
         del store.objects[name]
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     gap = "lacks revisions 11 to 20" if is_missing else name_segment(11, 20)
     with pytest.raises(testing.ActionFailed, match=f"{gap}.*00.00.01.tar.gz is revision 10"):
         act(b, state, "restore", **point)
@@ -1053,7 +1055,7 @@ def test_a_gap_is_not_taken_for_the_end_of_the_changes(bench, store, point, is_m
 
 def test_a_refusal_names_no_scratch_folder(bench, store):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
 
     def refuse(_archive, changes, _arguments):
         raise BackupError(f"revision 99: {changes} ends there")
@@ -1085,7 +1087,7 @@ def test_a_refusal_names_no_scratch_folder(bench, store):
 )
 def test_a_point_that_cannot_be_reached_is_refused(bench, store, wrong, text):
     b, state = related(bench)
-    b.engine.store = place_in(state, store)
+    b.engine.bucket_store = place_in(state, store)
     with pytest.raises(testing.ActionFailed, match=text):
         act(b, state, "restore", **wrong)
     assert b.engine.replayed == ([], [])

@@ -2,7 +2,6 @@
 
 import json
 import time
-from dataclasses import replace
 
 import pytest
 from ops import testing
@@ -17,6 +16,7 @@ from kvbackup.archiver.report import ArchiveReport
 from kvbackup.repository.layout import format_place
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention, parse_window
+from tests.kit.charm_facts import change_facts
 from tests.kit.memory_storage import FakeStore
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.test_buckets import name_own_folder, related
@@ -46,9 +46,9 @@ def test_a_bucket_without_a_base_gets_one(bench, option):
     state = b.wake(state)
     assert TRIGGERED in b.engine.cared
     state = fire(b, state, Job.TRIGGERED_SNAPSHOT)
-    (snapshot_id,) = b.engine.store.objects
+    (snapshot_id,) = b.engine.bucket_store.objects
     assert snapshot_id.startswith(f"{name_own_folder(state)}/triggered/")
-    assert b.engine.store.places[snapshot_id]
+    assert b.engine.bucket_store.places[snapshot_id]
     b.engine.cared.clear()
     state = b.wake(fire(b, state, Job.TRIGGERED_SNAPSHOT))
     assert not b.engine.cared, "the archiver has not seen the snapshot yet"
@@ -76,7 +76,7 @@ def test_the_first_snapshot_needs_no_archiver(bench, option, is_taken):
 def test_a_bucket_that_refuses_triggers_nothing(bench):
     b, state = related(bench)
     request(b)
-    b.engine.store.problem = "the secret key is wrong"
+    b.engine.bucket_store.problem = "the secret key is wrong"
     b.wake(state)
     assert TRIGGERED not in b.engine.cared
 
@@ -96,17 +96,17 @@ def test_a_triggered_snapshot_that_fails_blocks_the_application(bench):
 def test_endless_gaps_trigger_fewer_and_fewer_snapshots(bench):
     b, state = related(bench)
     with b.context(b.context.on.update_status(), b.complete(state)) as manager:
-        _, facts = manager.charm._actions.context.observe()
+        _, facts = manager.charm._action_context.observe()
     start_s, taken = facts.now_s, []
     for elapsed_s in range(0, 3 * DAY_S, 60):
         now_s = start_s + elapsed_s
-        facts = replace(facts, now_s=now_s, archive=ArchiveReport(requested_s=now_s))
+        facts = change_facts(facts, now_s=now_s, archive=ArchiveReport(requested_s=now_s))
         if job := decide_snapshot(facts, None):
-            facts = replace(facts, snapshot=record_snapshot(facts, job, "", now_s))
+            facts = change_facts(facts, snapshot=record_snapshot(facts, job, "", now_s))
             taken.append(elapsed_s)
     assert taken[:4] == [0, 60, 180, 420]
     assert 6 <= sum(elapsed_s >= 2 * DAY_S for elapsed_s in taken) <= 14
-    assert len(facts.snapshot.triggered_s) <= 14
+    assert len(facts.record.snapshot.triggered_s) <= 14
 
 
 def test_the_record_survives_the_databag():
@@ -129,10 +129,10 @@ def test_automatic_snapshots_evict_only_old_automatic_ones(bench, job, gone):
     names = names[4:] if job is Job.TRIGGERED_SNAPSHOT else names
     state = change(state, config={"snapshot-retention": 2})
     folder = name_own_folder(state)
-    b.engine.store.objects = {f"{folder}/{one}": b"" for one in names}
+    b.engine.bucket_store.objects = {f"{folder}/{one}": b"" for one in names}
     state = fire(b, state, job)
     assert json.loads(app_bag(state)["snapshot"])["problem"] == ""
-    assert [one for one in names if f"{folder}/{one}" not in b.engine.store.objects] == gone
+    assert [one for one in names if f"{folder}/{one}" not in b.engine.bucket_store.objects] == gone
     assert ("keep", "scheduled", 2) not in b.engine.cared, "nor any on the unit"
 
 
@@ -181,7 +181,7 @@ def test_a_recovery_window_keeps_more_than_the_count(bench, window, left):
     options = {"snapshot-schedule": "hourly", "snapshot-retention": 1, "recovery-window": window}
     state = change(state, config=options)
     names = [name("scheduled", day) for day in (1, 10, 20)]
-    b.engine.store.objects = {f"{name_own_folder(state)}/{one}": b"" for one in names}
+    b.engine.bucket_store.objects = {f"{name_own_folder(state)}/{one}": b"" for one in names}
     fire(b, state)
-    assert len(b.engine.store.objects) == left
+    assert len(b.engine.bucket_store.objects) == left
     assert b.engine.archiving.window_s == parse_window(window)

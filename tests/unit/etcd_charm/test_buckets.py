@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 from ops import testing
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import decode_bucket
 from etcd_charm.workload.machine.host import ProgramFailed
@@ -154,7 +155,7 @@ def test_keys_may_come_in_a_secret(bench):
 
 def test_a_snapshot_that_does_not_get_there_stays_on_the_unit(bench):
     b, state = related(bench)
-    b.engine.store.problem = "bucket backups: it is full: make room there"
+    b.engine.bucket_store.problem = "bucket backups: it is full: make room there"
     with pytest.raises(testing.ActionFailed, match=r"on this unit only: .* make room"):
         act(b, state, "snapshot")
     assert b.context.action_results["snapshot"]["path"]
@@ -162,14 +163,14 @@ def test_a_snapshot_that_does_not_get_there_stays_on_the_unit(bench):
 
 def test_a_bucket_that_cannot_be_used_is_said_before_the_first_snapshot(bench):
     b, state = related(bench)
-    b.engine.store.problem = "the secret key is wrong: set the provider's secret-key"
+    b.engine.bucket_store.problem = "the secret key is wrong: set the provider's secret-key"
     state = b.run(b.context.on.update_status(), state)
     assert state.app_status == testing.BlockedStatus(
         "snapshots stay on the units: the secret key is wrong: set the provider's secret-key"
     )
     assert isinstance(state.unit_status, testing.ActiveStatus)
     assert b.engine.wakes[-1][0] == 60, "nobody tells that it was mended there"
-    b.engine.store.problem = ""
+    b.engine.bucket_store.problem = ""
     state = b.run(b.context.on.update_status(), state)
     assert isinstance(state.app_status, testing.ActiveStatus)
 
@@ -195,15 +196,15 @@ def test_scheduled_snapshots_are_kept_in_the_bucket_as_on_the_unit(bench):
     folder = name_own_folder(state)
     others = (f"{folder}/by-hand.tar.gz", "other-etcd/scheduled/a.tar.gz")
     mine = [f"{folder}/scheduled/etcd-snapshot-2025-0{n}-01-00.00.00.tar.gz" for n in (1, 2, 3)]
-    b.engine.store.objects = dict.fromkeys((*others, *mine), b"")
+    b.engine.bucket_store.objects = dict.fromkeys((*others, *mine), b"")
     state = fire(b, state)
-    kept = set(b.engine.store.objects) - set(others)
+    kept = set(b.engine.bucket_store.objects) - set(others)
     assert len(kept) == 2
     assert mine[2] in kept
-    assert set(others) <= set(b.engine.store.objects)
+    assert set(others) <= set(b.engine.bucket_store.objects)
     record = json.loads(app_bag(state)["snapshot"])
     assert record["problem"] == ""
-    b.engine.store.problem = "the secret key is wrong: set the provider's secret-key"
+    b.engine.bucket_store.problem = "the secret key is wrong: set the provider's secret-key"
     b.engine.cared.clear()
     state = fire(b, state)
     assert b.engine.cared, "the oldest on the unit go all the same: its disk is no bucket"
@@ -217,7 +218,7 @@ def test_scheduled_snapshots_are_kept_in_the_bucket_as_on_the_unit(bench):
 
 def test_a_fresh_application_restores_another_one_s_snapshot(bench):
     b, state = related(bench)
-    b.engine.store.objects = {"prod-etcd/x.tar.gz": b"data"}
+    b.engine.bucket_store.objects = {"prod-etcd/x.tar.gz": b"data"}
     act(b, state, "restore", id="prod-etcd/x.tar.gz")
     assert b.engine.restored[-1].source.read_bytes() == b"data"
     with pytest.raises(testing.ActionFailed, match="no such snapshot"):
@@ -231,7 +232,7 @@ def test_a_disk_without_room_for_a_snapshot_is_said(bench, monkeypatch):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     b, state = related(bench)
-    monkeypatch.setattr(b.engine.store, "read", fill)
+    monkeypatch.setattr(b.engine.bucket_store, "read", fill)
     with pytest.raises(testing.ActionFailed, match=r"no room for a at .*: No space left"):
         act(b, state, "restore", id="a")
 
@@ -339,7 +340,7 @@ def test_with_the_option_the_bucket_gets_snapshots_encrypted(bench):
     state = with_key(state, {"key": f"{PHRASE}\n"})
     act(b, state, "snapshot")
     fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
-    assert list(map(find_key, b.engine.store.objects.values())) == ["", PHRASE, PHRASE]
+    assert list(map(find_key, b.engine.bucket_store.objects.values())) == ["", PHRASE, PHRASE]
 
 
 @pytest.mark.parametrize("is_scheduled", [False, True])
@@ -352,7 +353,7 @@ def test_the_archiver_has_the_key_of_a_snapshot_that_comes_before_the_hook(bench
             fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
         else:
             act(b, state, "snapshot")
-        used.append(find_key(b.engine.store.objects.popitem()[1]))
+        used.append(find_key(b.engine.bucket_store.objects.popitem()[1]))
     assert keys == used == [PHRASE, PHRASE * 2, ""]
 
 
@@ -369,8 +370,8 @@ def test_an_archiver_that_takes_no_order_prevents_no_snapshot(bench, error):
 def test_a_fresh_application_with_the_key_restores_what_is_encrypted(bench):
     b, state = related(bench)
     sealed = b"".join(encryption.encrypt([b"data"], PHRASE, bytes(16)))
-    b.engine.store.objects = dict.fromkeys(("x/a.tar.gz.enc", "x/renamed.tar.gz"), sealed)
-    b.engine.store.objects["x/b.tar.gz"] = b"data"
+    b.engine.bucket_store.objects = dict.fromkeys(("x/a.tar.gz.enc", "x/renamed.tar.gz"), sealed)
+    b.engine.bucket_store.objects["x/b.tar.gz"] = b"data"
     for action in ("verify-snapshot", "restore"):
         with pytest.raises(testing.ActionFailed, match=r"enc is encrypted: .* snapshot-key"):
             act(b, state, action, id="x/a.tar.gz.enc")
@@ -415,9 +416,9 @@ def test_a_key_that_cannot_be_used_blocks_the_application_alone(
     assert b.engine.wakes[-1][0] == 60, "nobody tells of a grant"
     with pytest.raises(testing.ActionFailed, match=f"on this unit only: .*{remedy}"):
         act(b, state, "snapshot")
-    assert b.engine.store.objects == {}, "nothing goes there as it is"
+    assert b.engine.bucket_store.objects == {}, "nothing goes there as it is"
     state = fire(b, change(state, config={**state.config, "snapshot-schedule": "daily"}))
-    assert b.engine.store.objects == {}
+    assert b.engine.bucket_store.objects == {}
     state = b.run(b.context.on.update_status(), fire(b, with_key(state, {"key": PHRASE})))
     assert isinstance(state.app_status, testing.ActiveStatus)
 
@@ -437,7 +438,7 @@ def test_a_folder_that_is_not_there_hides_no_snapshot_of_the_bucket(bench):
     snapshot_id = act(b, state, "snapshot")["snapshot"]["id"]
 
     def refuse(target):
-        raise NeedsOperator(f"there is no folder {target}")
+        raise NeedsOperator(Code.BACKUP_FAILING, f"there is no folder {target}")
 
     b.engine.list_snapshots = refuse
     listed = act(b, state, "list-snapshots", target="/srv/backups")

@@ -11,7 +11,7 @@ from tests.unit.etcd_charm.test_reconcile_hooks import change
 HEALTHY = Code.HEALTHY.report("cluster is healthy")
 NOTE = Code.PLAIN_HTTP.report("plain http")
 DEGRADED = Code.DEGRADED.report("cluster is degraded")
-FULL = Code.DISK_FULL.report("disk full", "make room")
+FULL = Code.WRITE_FAILED.report("disk full")
 
 
 def test_notes_are_shown_while_there_is_no_problem():
@@ -23,7 +23,7 @@ def test_no_problem_hides_another_and_the_worst_comes_first():
     report = render([NOTE, DEGRADED, FULL])
     assert report.level is Level.BLOCKED
     assert report.message == "disk full: make room; cluster is degraded"
-    assert report.codes == {Code.PLAIN_HTTP, Code.DEGRADED, Code.DISK_FULL}
+    assert report.codes == {Code.PLAIN_HTTP, Code.DEGRADED, Code.WRITE_FAILED}
 
 
 def test_no_two_codes_are_the_same():

@@ -11,6 +11,7 @@ from etcd_charm.cluster.members.leaving import Farewell, decide_leave
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.cluster.steps import RestartMember, WokenBy
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import member, view
 from tests.unit.etcd_charm.test_event_matrix import changed
 from tests.unit.etcd_charm.test_status import healthy
@@ -21,7 +22,7 @@ def beside(count: int, *apart: int, started_with: str = "c1", **changes) -> Fact
     members = (member(number, is_cut_off=number in apart) for number in range(count))
     known = healthy(count, started_with=started_with)
     turn = Turn(UnitName("etcd/0"), 4)
-    return dataclasses.replace(known, view=view(*members), turn=turn, **changes)
+    return change_facts(known, view=view(*members), turn=turn, **changes)
 
 
 def test_the_status_names_it_and_is_looked_at_again():

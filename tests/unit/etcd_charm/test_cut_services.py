@@ -12,9 +12,9 @@ import pytest
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import RestartMember, StartMember
 from etcd_charm.workload.backups import schedule
-from etcd_charm.workload.executor import LocalWorkload
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import charm_metrics, host
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
 from tests.unit.etcd_charm.test_workload_files import (
     authorities,
@@ -84,8 +84,8 @@ def test_timer_and_page_follow_their_files(paths, monkeypatch, keep, target, las
 def member(paths, authorities, monkeypatch):
     """A member that runs, its systemd, and what its files are made from."""
     systemd = Systemd(paths, "multi-user.target", monkeypatch)
-    workload, wanted = LocalWorkload(paths), make_wanted(authorities)
-    DataDirectory(paths, MemoryFile(paths.memory)).create("token", None)
+    workload, wanted = open_workload(paths).service, make_wanted(authorities)
+    DataDirectory(paths, StateStore(paths.memory)).create("token", None)
     workload.prepare(wanted, None)
     workload.execute(StartMember(), None)
     return workload, systemd, wanted
@@ -103,18 +103,18 @@ def test_systemd_reads_the_files_of_a_refreshed_charm(paths, member, word):
 
 def test_a_member_that_was_not_stopped_does_not_count_as_restarted(paths, member):
     workload, systemd, wanted = member
-    before = MemoryFile(paths.memory).load()
+    before = StateStore(paths.memory).load()
     moved = replace(
         wanted, settings=Settings(client_port=2479), client_url="https://10.0.0.1:2479"
     )
     fingerprint = workload.prepare(moved, None).fingerprint
     systemd.cut(lambda: workload.execute(RestartMember(fingerprint), None), "stop")
     workload.prepare(moved, None)
-    after = MemoryFile(paths.memory).load()
+    after = StateStore(paths.memory).load()
     assert after.started_with != fingerprint
     assert after.serving_url == before.serving_url
     workload.execute(RestartMember(fingerprint), None)
-    assert MemoryFile(paths.memory).load().started_with == fingerprint
+    assert StateStore(paths.memory).load().started_with == fingerprint
 
 
 @pytest.fixture
@@ -140,7 +140,7 @@ def test_a_full_disk_leaves_no_member_stopped(
 ):
     """The restart is owed from an earlier hook, so no file has to change before it."""
     workload, systemd, wanted = member
-    MemoryFile(paths.memory).change(started_with="")
+    StateStore(paths.memory).change(started_with="")
     fingerprint, said = workload.prepare(wanted, storage if moves else None).fingerprint, []
     make_file = tempfile.mkstemp
 
@@ -173,5 +173,5 @@ def test_storage_that_takes_no_files_is_refused_before_the_member_stops(
 
     monkeypatch.setattr(os, "mkdir", refuse)
     prepared = workload.prepare(wanted, storage)
-    assert "Read-only" in prepared.flaw
+    assert "Read-only" in str(prepared.storage_error)
     assert prepared.fingerprint == before

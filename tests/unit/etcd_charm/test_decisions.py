@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from etcd_charm.cluster.conditions import Level, Report
+from etcd_charm.cluster.conditions import Code, Level, Report
 from etcd_charm.cluster.disk import Disk
 from etcd_charm.cluster.facts import (
     Claim,
@@ -33,7 +33,7 @@ from etcd_charm.cluster.steps import (
     UpdateMember,
     WokenBy,
 )
-from tests.kit.charm_facts import make_facts
+from tests.kit.charm_facts import change_facts, make_facts
 
 ME = UnitName("etcd/0")
 
@@ -206,7 +206,7 @@ def test_a_joiner_with_a_bad_disk_lets_others_go_first(disk):
 
 @pytest.mark.parametrize(
     "trouble",
-    [{}, {"bucket_problem": "no bucket"}, {"snapshot_key_problem": "no key"}, {"view": None}],
+    [{}, {"obstacles": (Code.BUCKET_UNUSABLE.report("no bucket"),)}, {"view": None}],
 )
 def test_no_other_trouble_hides_a_failed_restore(trouble):
     known = facts(1, 2, is_leader=True, restore_failure="no room", **trouble)
@@ -282,7 +282,7 @@ def test_a_leader_that_leaves_does_not_wait_for_who_waits_for_a_ghost():
         1,
         view=view(member(1), ghost),
         engine=EMPTY,
-        leader_shown=UnitName("etcd/1"),
+        leader=UnitName("etcd/1"),
         absent_since_s=((ghost.member_id, 1000 - GHOST_ABSENCE_S),),
     )
     assert not decide(known).steps
@@ -449,7 +449,7 @@ def test_removal_is_advised_only_if_the_cluster_does_without_the_storage(data, s
 def test_a_rebuild_lets_no_unmounted_log_go_before_it_has_a_survivor():
     known = dying(1, 2, engine=EngineFacts(data=DataState.UNMOUNTED), rebuild=Rebuild("r"))
     assert decide_leave(known).farewell is Farewell.RETRY
-    named = dataclasses.replace(known, rebuild=Rebuild("r", UnitName("etcd/1")))
+    named = change_facts(known, rebuild=Rebuild("r", UnitName("etcd/1")))
     assert decide_leave(named).farewell is Farewell.STOP
 
 

@@ -41,11 +41,11 @@ def backed_up(bench):
     state = b.wake(state)
     folder, cluster_id = name_own_folder(state), b.engine.cluster.cluster_id
     snapshot_id = f"{folder}/etcd-snapshot-2026-01-02-00.00.01.tar.gz"
-    b.engine.store.objects[snapshot_id] = b"data"
-    b.engine.store.places[snapshot_id] = format_place(cluster_id, 5, 5)
+    b.engine.bucket_store.objects[snapshot_id] = b"data"
+    b.engine.bucket_store.places[snapshot_id] = format_place(cluster_id, 5, 5)
     for first in (1, 11, 21):
         name = f"{folder}/changes/{cluster_id:x}/{name_segment(first, first + 9)}"
-        b.engine.store.objects[name] = make_segment(first, first + 9)
+        b.engine.bucket_store.objects[name] = make_segment(first, first + 9)
     return b, state
 
 
@@ -79,11 +79,11 @@ def test_the_first_drill_comes_after_an_hour_and_the_next_after_a_week(backed_up
 @pytest.mark.parametrize("trouble", ["other keys", "missing segment", "does not start"])
 def test_a_drill_that_fails_blocks_until_one_passes(backed_up, trouble):
     b, state = backed_up
-    objects = dict(b.engine.store.objects)
+    objects = dict(b.engine.bucket_store.objects)
     if trouble == "other keys":
         b.engine.restored_keys.value, text = b"other", "keys differ from the cluster's"
     elif trouble == "missing segment":
-        b.engine.store.delete([one for one in objects if name_segment(11, 20) in one])
+        b.engine.bucket_store.delete([one for one in objects if name_segment(11, 20) in one])
         text = "lacks revisions 11 to 20"
     else:
         b.engine.replay_changes, text = fail_to_replay, "No space left"
@@ -92,7 +92,7 @@ def test_a_drill_that_fails_blocks_until_one_passes(backed_up, trouble):
     assert text in read_record(state)["outcome"]["detail"]
     assert read_figures(b)[charm_metrics.DRILL_FAILED] == 1
     assert read_record(state)["next_s"] - time.time() <= RETRY_S
-    b.engine.store.objects, b.engine.restored_keys.value = objects, b"v"
+    b.engine.bucket_store.objects, b.engine.restored_keys.value = objects, b"v"
     b.engine.replay_changes = lambda source, *_: (source, False)
     b.engine.live_keys.refusal = RequestError(COMPACTED.code, COMPACTED.message)
     state = drill(b, state)
@@ -124,7 +124,9 @@ def test_the_action_runs_one_at_once(backed_up):
 
 def test_the_action_fails_with_the_backup_of_a_former_cluster(backed_up):
     b, state = backed_up
-    b.engine.store.places = dict.fromkeys(b.engine.store.places, format_place(0xDEAD, 5, 5))
+    b.engine.bucket_store.places = dict.fromkeys(
+        b.engine.bucket_store.places, format_place(0xDEAD, 5, 5)
+    )
     with pytest.raises(testing.ActionFailed, match="no snapshot of this cluster"):
         act(b, state, "restore-drill")
 
@@ -140,7 +142,7 @@ def test_no_drill_starts_that_could_not_pass(backed_up, obstacle):
     b, state = backed_up
     options = {"option": {"restore-drill": False}, "no changes": {"archive-age": 0}}
     b.engine.archive_report = ArchiveReport(requested_s=int(obstacle == "no base"))
-    b.engine.store.problem = "it is away" if obstacle == "bucket" else ""
+    b.engine.bucket_store.problem = "it is away" if obstacle == "bucket" else ""
     state = b.wake(replace(make_due(state), config=options.get(obstacle, {})))
     assert STARTED not in b.engine.cared
     assert ("restore-drill" in app_bag(state)) is (obstacle != "option")

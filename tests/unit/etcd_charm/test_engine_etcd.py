@@ -26,8 +26,8 @@ from etcd_charm.workload.engines.etcd import (
 from etcd_charm.workload.engines.interface import REVISION_MARGIN, RestoreOrder, Supplies
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import StateStore
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 from tests.unit.etcd_charm.test_workload_files import NOW, ROOT, authorities, make_wanted, paths
 
@@ -139,8 +139,10 @@ def releases(paths, tmp_path, monkeypatch):
     monkeypatch.setattr(host, "run_program", made.run)
     monkeypatch.setattr(http.client.HTTPConnection, "request", lambda *_: None)
     monkeypatch.setattr(http.client.HTTPConnection, "getresponse", lambda _: made.answer())
-    monkeypatch.setattr(Admin, "read_lists", lambda _, urls: dict.fromkeys(urls, made.members))
-    MemoryFile(paths.memory).change(serving_url="http://127.0.0.1:2379", home="/srv/x")
+    monkeypatch.setattr(
+        Admin, "read_member_lists", lambda _, urls: dict.fromkeys(urls, made.members)
+    )
+    StateStore(paths.memory).change(serving_url="http://127.0.0.1:2379", home="/srv/x")
     made.attach("3.5.1")
     made.cluster = "3.5.0"
     return made
@@ -169,7 +171,7 @@ def test_a_stopped_member_refuses_it_too_until_its_data_goes_aside(releases, pat
     releases.cluster = ""
     with pytest.raises(NeedsOperator, match=r"only to 3\.5 or 3\.6"):
         releases.attach(version)
-    MemoryFile(paths.memory).change(home="")
+    StateStore(paths.memory).change(home="")
     assert releases.attach(version) == version
 
 
@@ -195,7 +197,7 @@ def test_what_3_4_restored_goes_through_a_release_that_drops_former_members(
 ):
     releases.members, releases.cluster = frozenset({1}), "3.4.0"
     releases.attach("3.4.23")
-    MemoryFile(paths.memory).change(home=str(tmp_path))
+    StateStore(paths.memory).change(home=str(tmp_path))
     made = tmp_path / "new"
     releases.engine.restore(RestoreOrder(Path("db"), "etcd0", "https://a:2380", "t", made))
     assert releases.attach(version) == version, "the snapshot was only verified"

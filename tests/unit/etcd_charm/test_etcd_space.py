@@ -9,6 +9,7 @@ from etcd_charm.cluster.facts import MemberId
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace
 from etcd_charm.cluster.usage import EarlyCompaction, Usage
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 
 MIB = 1 << 20
@@ -87,6 +88,6 @@ def test_waits_for_a_calm_cluster():
         {"peers": (first, replace(second, restart_wanted="c2"))},
         {"settings": replace(known.settings, engine="raftkv")},
     ):
-        assert decide_space(replace(known, **changes)) is None, changes
+        assert decide_space(change_facts(known, **changes)) is None, changes
     cramped = replace(known, peers=(replace(first, lacks_room_for_copy=True), second))
     assert decide_space(cramped) == Defragment(MemberId(102))

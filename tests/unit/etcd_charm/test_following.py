@@ -28,6 +28,7 @@ from etcd_charm.workload.upkeep import Upkeep
 from raftkv.replica.state.standby import HOLDS_DATA, START_ANEW
 from raftkv.replication import poller, promotion, replicator
 from raftkvctl.cluster import diagnosis
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import facts as facts_of
 from tests.unit.etcd_charm.test_decisions import member
 from tests.unit.etcd_charm.test_decisions import view as view_of
@@ -116,8 +117,8 @@ def test_users_are_left_alone_until_the_cluster_takes_writes():
     facts = facts_of(view=replace(view, standby=standby), is_leader=True, access="on a=b without ")
     assert decide_access(facts).step is None
     assert decide_access(facts).record == UNKNOWN
-    assert decide_access(replace(facts, access=UNKNOWN)).record is None
-    assert decide_access(replace(facts, access=UNKNOWN, view=view)).step is not None
+    assert decide_access(change_facts(facts, access=UNKNOWN)).record is None
+    assert decide_access(change_facts(facts, access=UNKNOWN, view=view)).step is not None
 
 
 @pytest.mark.parametrize(
@@ -189,8 +190,10 @@ def test_a_cluster_lets_in_no_limited_users_before_it_follows():
     assert plan.waiting is not None
     assert plan.waiting.woken_by is WokenBy.TIMER
     assert plan.app.access == UNKNOWN
-    assert decide(replace(facts, access=UNKNOWN)).steps == (RestartMember("c2"),)
-    promoted = replace(facts, access=UNKNOWN, view=replace(view, is_promoted=True, is_empty=False))
+    assert decide(change_facts(facts, access=UNKNOWN)).steps == (RestartMember("c2"),)
+    promoted = change_facts(
+        facts, access=UNKNOWN, view=replace(view, is_promoted=True, is_empty=False)
+    )
     assert decide_access(promoted).step is not None
 
 

@@ -21,6 +21,7 @@ from etcd_charm.workload.backups import restoring, room, snapshots
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcdwire.own_services.samples import MemberSample, SamplesResponse
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import member, view
 from tests.unit.etcd_charm.test_event_matrix import PEERS, changed
 from tests.unit.etcd_charm.test_given_files import Usage, pack
@@ -40,7 +41,7 @@ def beside(count: int, *full: int, **changes) -> Facts:
     known = healthy(count, started_with="former")
     assert known.view is not None
     marked = known.view.mark_full({f"etcd{number}" for number in full})
-    return dataclasses.replace(known, view=marked, turn=Turn(UnitName("etcd/0"), 4), **changes)
+    return change_facts(known, view=marked, turn=Turn(UnitName("etcd/0"), 4), **changes)
 
 
 @pytest.mark.parametrize(("count", "full"), [(2, [1]), (3, [1]), (4, [1]), (5, [1, 2])])
@@ -94,7 +95,7 @@ def test_a_leaver_asks_the_members_and_goes_once_there_is_room(bench):
 
     b.engine.during_rest = make_room
     b.run(b.context.on.stop(), state)
-    assert b.engine.has_left
+    assert b.engine.store.load().has_left
     expected = "leaving once the disk of etcd2 has room: writes would fail until then"
     assert testing.MaintenanceStatus(expected) in b.context.unit_status_history
 
@@ -175,13 +176,13 @@ def test_what_a_small_archive_holds_has_to_fit(machine, tmp_path, monkeypatch, r
     leave_free(monkeypatch, tmp_path, room.MEMBER_BYTES + room_mib * MIB)
     workload = machine.workload
     with pytest.raises(NeedsOperator, match="the snapshot may need 140 MiB"):
-        restoring.verify_snapshot(workload._machine, workload._wanted, None, source)
+        restoring.verify_snapshot(workload.machine, workload._wanted, None, source)
     options = RestoreOptions("r1", "new", source, tmp_path, keeps_backup=False)
     if restores:
-        restoring.prepare_restore(workload._machine, workload._wanted, None, options)
+        restoring.prepare_restore(workload.machine, workload._wanted, None, options)
     else:
         with pytest.raises(NeedsOperator, match="the snapshot may need 8 MiB"):
-            restoring.prepare_restore(workload._machine, workload._wanted, None, options)
+            restoring.prepare_restore(workload.machine, workload._wanted, None, options)
 
 
 @pytest.mark.parametrize("room_mib", [2, 6])

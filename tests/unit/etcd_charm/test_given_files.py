@@ -20,8 +20,8 @@ from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.backups.restoring import name_fresh
 from etcd_charm.workload.engines import etcd as engine_etcd
 from etcd_charm.workload.engines import install
-from etcd_charm.workload.machine.memory import MemoryFile, RestoreMemory
 from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER, Paths
+from etcd_charm.workload.machine.state import RestoreProgress, StateStore
 from tests.unit.etcd_charm.test_machine_steps import authorities, machine, paths
 from tests.unit.etcd_charm.test_operations import with_three
 from tests.unit.etcd_charm.test_reconcile_hooks import change
@@ -240,13 +240,15 @@ def test_a_restore_tries_to_write_to_its_folder_before_anything_stops(tmp_path):
 def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path):
     """Between the check and the swap the other members have to stop."""
     machine.fill()
-    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
+    memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
     (tmp_path / "file").touch()
-    order = RestoreMemory("r1", "new", "token", "prepared", f"{tmp_path}/file", keeps_backup=True)
+    order = RestoreProgress(
+        "r1", "new", "token", "prepared", f"{tmp_path}/file", keeps_backup=True
+    )
     memory.change(restore=order)
     name_fresh(home, "r1").mkdir()
     machine.workload.execute(SwapRestored("r1"), None)
-    report = machine.workload.read_restore()
+    report = machine.parts.snapshots.read_restore()
     assert report.state is RestoreState.FAILED
     assert "the present data cannot be archived in" in report.problem
     machine.workload.execute(StartMember(), None)
@@ -257,8 +259,10 @@ def test_a_folder_that_became_full_brings_the_former_data_back(machine, tmp_path
 
 def test_a_disk_that_became_full_begins_no_swap(machine, monkeypatch):
     machine.fill()
-    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
-    memory.change(restore=RestoreMemory("r1", "new", "token", "prepared", "", keeps_backup=False))
+    memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
+    memory.change(
+        restore=RestoreProgress("r1", "new", "token", "prepared", "", keeps_backup=False)
+    )
     name_fresh(home, "r1").mkdir()
 
     def refuse(path, mode, mkdir=os.mkdir):
@@ -268,7 +272,7 @@ def test_a_disk_that_became_full_begins_no_swap(machine, monkeypatch):
 
     monkeypatch.setattr(os, "mkdir", refuse)
     machine.workload.execute(SwapRestored("r1"), None)
-    report = machine.workload.read_restore()
+    report = machine.parts.snapshots.read_restore()
     assert report.state is RestoreState.FAILED
     assert "No space left on device" in report.problem
     assert not name_fresh(home, "r1").exists()

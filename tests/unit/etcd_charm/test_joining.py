@@ -14,7 +14,7 @@ from etcd_charm.cluster.steps import (
     StopMember,
     UpdateMember,
 )
-from etcd_charm.workload.machine.memory import FirstStart
+from etcd_charm.workload.machine.state import FirstStart
 from tests.unit.etcd_charm.test_decisions import ME, facts, member, url, view
 
 FORMER = "https://10.0.0.9:7001"

@@ -9,6 +9,7 @@ from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.settings import Settings, load_settings
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import HandOver
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 
 
@@ -18,7 +19,7 @@ def make(**changes: object) -> Facts:
     zones = {"etcd/1": "a", "etcd/2": "b", "etcd/3": "b"}
     peers = tuple(replace(peer, zone=zones[peer.unit]) for peer in known.peers)
     fields = {"zone": "a", "peers": peers, "settings": Settings(leader_zone="b"), **changes}
-    return replace(known, **fields)
+    return change_facts(known, **fields)
 
 
 def test_the_leader_hands_over_to_a_member_in_the_zone() -> None:

@@ -27,9 +27,9 @@ from etcd_charm.workload.backups import restoring, v2_keys
 from etcd_charm.workload.backups.restoring import has_swapped, name_fresh
 from etcd_charm.workload.engines.interface import Proof, RestoreOptions
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
-from etcd_charm.workload.executor import LocalWorkload
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import Memory, MemoryFile, RestoreMemory
+from etcd_charm.workload.machine.state import RestoreProgress, StateStore, UnitState
 from etcd_charm.workload.machine.storage import OWNER_FILE, DataDirectory
 from kvclient import Unavailable
 from tests.unit.etcd_charm.test_decisions import member, view
@@ -47,13 +47,11 @@ class Machine:
         self.starts = True
         self.renewed = []
 
-        class NotingWorkload(LocalWorkload):
-            def hand_over(self, own_url, heir):
-                told.append((own_url, heir))
-
-        self.workload = NotingWorkload(paths)
+        self.parts = open_workload(paths)
+        self.parts.api.transfer_leadership = lambda url, transferee: told.append((url, transferee))
+        self.workload = self.parts.service
         self.workload._wanted = wanted
-        self.data = DataDirectory(paths, MemoryFile(paths.memory))
+        self.data = DataDirectory(paths, StateStore(paths.memory))
 
     def fill(self):
         (self.data.create("token", None) / "wal").write_bytes(b"log")
@@ -144,11 +142,11 @@ def test_data_of_the_other_engine_is_not_adopted(machine, tmp_path, engine, file
     storage = tmp_path / "storage"
     (storage / "data/member" / file).parent.mkdir(parents=True)
     (storage / "data/member" / file).touch()
-    MemoryFile(machine.paths.memory).change(engine=engine)
+    StateStore(machine.paths.memory).change(engine=engine)
     with pytest.raises(NeedsOperator, match=f"engine={other}"):
         machine.workload.adopt_data("token", storage)
     assert machine.data.read_state("token", storage) is DataState.FOREIGN
-    MemoryFile(machine.paths.memory).change(engine=other)
+    StateStore(machine.paths.memory).change(engine=other)
     machine.workload.adopt_data("token", storage)
 
 
@@ -175,7 +173,7 @@ def test_a_member_that_continues_alone_may_read_large_data_for_long(
     machine = Machine(paths, make_wanted(authorities))
     machine.fill()
     machine.workload.execute(ForceAlone("b1"), None)
-    assert MemoryFile(paths.memory).load().rebuild_state == ("rebuilt" if serves else "failed")
+    assert StateStore(paths.memory).load().rebuild_state == ("rebuilt" if serves else "failed")
 
 
 @pytest.mark.parametrize(
@@ -249,7 +247,7 @@ def test_storage_that_cannot_take_the_data_keeps_the_member_from_nothing_else(ma
     (storage / "data/other").touch()
     alone = machine.workload.prepare(machine.workload._wanted, None)
     beside = machine.workload.prepare(machine.workload._wanted, storage)
-    assert "holds data already" in beside.flaw
+    assert "holds data already" in str(beside.storage_error)
     assert beside.fingerprint == alone.fingerprint, "there is nothing to restart for"
     machine.workload.execute(RestartMember(beside.fingerprint), None)
     assert machine.told == ["restart"]
@@ -265,7 +263,7 @@ def test_only_an_own_copy_is_deleted_from_storage_before_a_second_try(machine, t
     machine.data.mark(storage, "token")
     if not is_ours:
         (storage / OWNER_FILE).write_text("another machine\n")
-    MemoryFile(machine.paths.memory).change(moving_to=str(storage))
+    StateStore(machine.paths.memory).change(moving_to=str(storage))
     if is_ours:
         machine.data.check_target(storage)
     else:
@@ -275,19 +273,19 @@ def test_only_an_own_copy_is_deleted_from_storage_before_a_second_try(machine, t
 
 
 def test_a_restore_has_swapped_from_its_swap_to_its_end():
-    order = RestoreMemory("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
+    order = RestoreProgress("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
     shown = [
-        has_swapped(Memory(restore=replace(order, state=state, former=former)))
+        has_swapped(UnitState(restore=replace(order, state=state, former=former)))
         for state, former in (("ready", ""), ("ready", "/aside"), ("restored", "/aside"))
     ]
     assert shown == [False, True, False]
-    assert not has_swapped(Memory())
+    assert not has_swapped(UnitState())
 
 
 def test_the_former_data_comes_back_when_the_restored_data_does_not_serve(machine):
     machine.fill()
-    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
-    order = RestoreMemory("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
+    memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
+    order = RestoreProgress("r1", "new", "token", "prepared", "/nowhere", keeps_backup=False)
     memory.change(restore=order)
     fresh: Path = name_fresh(home, "r1")
     fresh.mkdir()
@@ -297,7 +295,7 @@ def test_the_former_data_comes_back_when_the_restored_data_does_not_serve(machin
     assert (machine.paths.data.resolve() / "wal").read_bytes() == b"log"
     assert machine.data.read_state("token", None) is DataState.OURS
     assert (home / "failed-r1/wal").read_bytes() == b"torn"
-    assert machine.workload.read_restore().problem == "the restored data does not start"
+    assert machine.parts.snapshots.read_restore().problem == "the restored data does not start"
     machine.starts = True
     machine.told.clear()
     machine.workload.execute(StartMember(), None)
@@ -313,14 +311,14 @@ def test_a_swap_that_juju_has_no_record_of_ends_on_the_data_in_place(
 ):
     """The action of a sole unit was cancelled, or lost power, after so many renames."""
     machine.fill()
-    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
+    memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
     fresh, aside = name_fresh(home, "r1"), home / "aside-r1"
     fresh.mkdir()
     (fresh / "wal").write_bytes(b"new")
     for source, target in [(home / "data", aside), (fresh, home / "data")][:renames]:
         source.replace(target)
         machine.data.mark(home, "new")
-    order = RestoreMemory("r1", "new", "token", state, "/nowhere", keeps_backup=False)
+    order = RestoreProgress("r1", "new", "token", state, "/nowhere", keeps_backup=False)
     memory.change(restore=replace(order, former=str(aside)))
     assert not machine.workload.inspect("new", None).is_swap_unrecorded
     assert machine.workload.inspect("token", None).is_swap_unrecorded
@@ -349,9 +347,9 @@ def test_keys_of_v2_that_are_not_served_keep_no_later_restore_from_beginning(
     workload = machine.workload
     for name in ("r1", "r2"):
         options = RestoreOptions(name, f"token-{name}", source, tmp_path, keeps_backup=False)
-        restoring.prepare_restore(workload._machine, workload._wanted, None, options)
+        restoring.prepare_restore(workload.machine, workload._wanted, None, options)
         workload.execute(SwapRestored(name), None)
-        assert workload.read_restore().state is RestoreState.RESTORED
+        assert machine.parts.snapshots.read_restore().state is RestoreState.RESTORED
         assert (home / f"restored-{name}.v2.json").read_text() == "{}"
 
 
@@ -362,8 +360,8 @@ def test_keys_of_v2_that_an_earlier_charm_has_prepared_are_written_after_the_swa
     """A refresh came while the members stopped. A refusal must not keep them stopped for ever."""
     machine.fill()
     home, written = machine.paths.data.resolve().parent, []
-    order = RestoreMemory("r1", "new", "token", "ready", str(home), keeps_backup=False)
-    MemoryFile(machine.paths.memory).change(restore=order)
+    order = RestoreProgress("r1", "new", "token", "ready", str(home), keeps_backup=False)
+    StateStore(machine.paths.memory).change(restore=order)
     name_fresh(home, "r1").mkdir()
     (name_fresh(home, "r1") / "wal").write_bytes(b"restored")
     (home / "restored-r1.v2.json").write_text('{"nodes": []}')
@@ -378,9 +376,9 @@ def test_keys_of_v2_that_an_earlier_charm_has_prepared_are_written_after_the_swa
     for _ in range(restoring.START_TRIES):
         with suppress(Retry):
             machine.workload.execute(SwapRestored("r1"), None)
-        if machine.workload.read_restore().state is not RestoreState.READY:
+        if machine.parts.snapshots.read_restore().state is not RestoreState.READY:
             break
-    assert machine.workload.read_restore().state is RestoreState.RESTORED
+    assert machine.parts.snapshots.read_restore().state is RestoreState.RESTORED
     assert len(written) == min(refusals + 1, restoring.START_TRIES)
     assert (home / "restored-r1.v2.json").exists() == (refusals == 99)
 
@@ -393,9 +391,9 @@ def test_no_archive_goes_into_the_data_that_a_restore_sets_aside(machine, tmp_pa
     workload = machine.workload
     options = RestoreOptions("r1", "new", tmp_path / "snapshot.db", target, keeps_backup=True)
     with pytest.raises(NeedsOperator, match="is the member's data"):
-        restoring.prepare_restore(workload._machine, workload._wanted, None, options)
+        restoring.prepare_restore(workload.machine, workload._wanted, None, options)
     with pytest.raises(NeedsOperator, match="is the member's data"):
-        workload.save_snapshot("", target, 0)
+        machine.parts.snapshots.save_snapshot("", target, 0)
 
 
 def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(
@@ -419,7 +417,7 @@ def test_what_a_loss_of_power_left_takes_no_room_from_the_next_restore(
     source.write_bytes(b"rows")
     options = RestoreOptions("r1", "new", source, tmp_path, keeps_backup=False)
     workload = machine.workload
-    restoring.prepare_restore(workload._machine, workload._wanted, None, options)
+    restoring.prepare_restore(workload.machine, workload._wanted, None, options)
     assert not any(folder.exists() for folder in left)
 
 
@@ -450,7 +448,7 @@ def test_a_member_keeps_its_files_until_its_restart(machine):
 def test_a_log_that_cannot_be_read_does_not_count_as_empty_in_a_rebuild(machine):
     """Here the tool is missing. A unit with less would continue, and this one's writes be lost."""
     machine.fill()
-    memory = MemoryFile(machine.paths.memory)
+    memory = StateStore(machine.paths.memory)
     with pytest.raises(NeedsOperator, match="move the files of"):
         machine.workload.execute(StopForRebuild("r1"), None)
     assert (memory.load().rebuild_id, machine.told) == ("", ["stop"])
@@ -475,7 +473,7 @@ def test_a_throw_away_member_touches_no_file_of_the_one_that_serves(
     present = machine.workload._wanted
     wanted = replace(present, settings=replace(present.settings, audit_log="all"))
     with pytest.raises(NeedsOperator, match="it said nothing"):
-        restoring.prove(machine.workload._machine, tmp_path / "tried", wanted)
+        restoring.prove(machine.workload.machine, tmp_path / "tried", wanted)
     assert [key for key in json.loads(configs[0]) if "audit" in key] == []
 
 
@@ -484,8 +482,8 @@ def test_the_machine_remembers_since_when_there_is_no_quorum(machine):
 
     def note(now_s: int, *, has_quorum: bool = False) -> int:
         seen = view(member(0), has_quorum=has_quorum)
-        cluster_view.note_quorum(MemoryFile(machine.paths.memory), seen, now_s)
-        return MemoryFile(machine.paths.memory).load().no_quorum_since_s
+        cluster_view.note_quorum(StateStore(machine.paths.memory), seen, now_s)
+        return StateStore(machine.paths.memory).load().no_quorum_since_s
 
     assert [note(10), note(20), note(30, has_quorum=True), note(40)] == [10, 10, 0, 40]
     machine.workload.execute(RestartMember("c1"), None)

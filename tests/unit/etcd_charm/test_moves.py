@@ -12,7 +12,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import RestartMember, StartMember
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.machine import host, listeners
-from etcd_charm.workload.machine.memory import Memory
+from etcd_charm.workload.machine.state import UnitState
 from etcd_charm.workload.moves import find_clash
 from tests.unit.etcd_charm.test_decisions import member, view
 from tests.unit.etcd_charm.test_machine_steps import authorities, machine, paths
@@ -32,11 +32,11 @@ def moving(machine, monkeypatch):
     machine.asked = []
     machine.listed = HOME
 
-    def look(_self, own_url, others, marks):
+    def probe(_self, own_url, others, marks):
         machine.asked, machine.marks = [own_url, *others], marks
         return view(replace(member(0), name="etcd0", peer_urls=(machine.listed,)), member(1))
 
-    monkeypatch.setattr(Admin, "look", look)
+    monkeypatch.setattr(Admin, "probe", probe)
     monkeypatch.setattr(host, "list_addresses", lambda: frozenset({"10.0.0.1", "10.9.0.1"}))
     monkeypatch.setattr(listeners, "list_taken", frozenset)
     return machine
@@ -62,12 +62,12 @@ def test_an_engine_listens_where_the_member_list_has_it_until_that_is_changed(
     workload = moving.workload
     for address, port in (PLACES[0], *moves):
         workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
-        workload.look("https://10.0.0.1:2379", {})
+        workload.probe_cluster("https://10.0.0.1:2379", {})
         if start is not None:
             workload.execute(start, None)
         assert read_listeners(moving, "peer") == {"10.0.0.1:2380", f"{address}:{port}"}
     moving.listed = f"https://{address}:{port}"
-    workload.look("https://10.0.0.1:2379", {})
+    workload.probe_cluster("https://10.0.0.1:2379", {})
     workload.prepare(describe(authorities, address, port, bind_to_all_interfaces=False), None)
     assert read_listeners(moving, "peer") == {f"{address}:{port}"}
 
@@ -82,13 +82,13 @@ def test_a_member_listens_at_its_new_port_from_its_restart_on(moving, authoritie
     assert read_listeners(moving, "client") == {"0.0.0.0:2379"}
     workload.execute(RestartMember("c2"), None)
     assert read_listeners(moving, "client") == {"0.0.0.0:2379", "0.0.0.0:4379"}
-    workload.look("https://10.0.0.1:2379", {})
+    workload.probe_cluster("https://10.0.0.1:2379", {})
     assert moving.asked[:2] == ["https://10.0.0.1:2379", "https://10.0.0.1:4379"]
 
 
 def test_the_cluster_is_known_by_its_last_id_and_by_the_members_of_other_units(moving):
-    seen = moving.workload.look("https://10.0.0.1:2379", {})
-    moving.workload.look("", {"http://10.0.0.7:2379": 77})
+    seen = moving.workload.probe_cluster("https://10.0.0.1:2379", {})
+    moving.workload.probe_cluster("", {"http://10.0.0.7:2379": 77})
     assert moving.marks.ids == {seen.cluster_id, 77}
 
 
@@ -136,7 +136,7 @@ def test_a_former_port_stays_beside_a_program_that_has_it_at_another_address(
 def test_members_do_not_give_clients_the_port_where_they_reach_each_other(
     settings, members, options
 ):
-    memory = Memory(announced_url=HOME, doors=tuple(f"https://{n}" for n in range(members)))
+    memory = UnitState(announced_url=HOME, doors=tuple(f"https://{n}" for n in range(members)))
     assert [problem.option for problem in find_clash(memory, settings)] == options
 
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from ops import testing
 
-from etcd_charm.workload.executor import LocalWorkload
+from etcd_charm.workload.interfaces import Host
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
@@ -51,7 +52,7 @@ def test_actions_of_a_second_unit_leave_the_first_alone(bench):
     state = testing.State(relations={testing.PeerRelation("cluster")})
     with pytest.raises(testing.ActionFailed, match="other/0's"):
         b.run(b.context.on.action("pause", params={"force": True}), state)
-    assert not b.engine.is_paused
+    assert not b.engine.store.load().paused
 
 
 @pytest.fixture
@@ -61,10 +62,10 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(host, "run_program", lambda *_, **__: "")
     monkeypatch.setattr(host, "stop_service", lambda _: True)
 
-    def place(unit: str) -> LocalWorkload:
+    def place(unit: str) -> Host:
         charm = tmp_path / f"agents/unit-{unit.replace('/', '-')}/charm"
         charm.mkdir(parents=True, exist_ok=True)
-        return LocalWorkload(Paths(charm=charm, root=tmp_path))
+        return open_workload(Paths(charm=charm, root=tmp_path)).host
 
     return place
 
@@ -78,7 +79,7 @@ def test_the_first_unit_of_a_machine_has_it_until_it_is_removed(machine, tmp_pat
     data = tmp_path / "var/lib/etcd-charm/local/data"
     data.mkdir(parents=True)
     (data / "member").touch()
-    first.remove("etcd/0")
+    first.remove_unit("etcd/0")
     assert not second.find_neighbour("other/0")
     assert not data.exists(), "the next unit does not stumble over it"
     assert list(data.parent.glob("aside-*/member")), "and it is not lost"

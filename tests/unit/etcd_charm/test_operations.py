@@ -158,7 +158,7 @@ def test_a_pause_that_another_one_overtakes_stops_nothing(bench, is_over):
         run_action(b, "pause", state)
     assert StopMember() not in b.engine.steps
     run_action(b, "pause", state, force=True)
-    assert b.engine.is_paused
+    assert b.engine.store.load().paused
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_a_pause_goes_on_once_its_rival_has_given_way(bench):
     b.engine.during_rest = lambda: b.goal_state.units.update(THREE)
     run_action(b, "pause", state)
     assert b.engine.rests == 1
-    assert b.engine.is_paused
+    assert b.engine.store.load().paused
 
 
 def test_of_two_units_that_pause_at_once_one_runs_again(bench):
@@ -204,7 +204,7 @@ def test_of_two_units_that_pause_at_once_one_runs_again(bench):
     with pytest.raises(testing.ActionFailed, match="not paused: another member stopped"):
         run_action(b, "pause", state)
     assert b.engine.is_running
-    assert not b.engine.is_paused
+    assert not b.engine.store.load().paused
 
 
 def test_a_unit_whose_disk_fails_does_not_pause_after_it_said_no(bench, monkeypatch):
@@ -216,7 +216,7 @@ def test_a_unit_whose_disk_fails_does_not_pause_after_it_said_no(bench, monkeypa
         patch.setattr(b.engine, "prepare", fail)
         with pytest.raises(testing.ActionFailed, match="Input/output error"):
             run_action(b, "pause", state)
-    assert not b.engine.is_paused
+    assert not b.engine.store.load().paused
 
 
 def cut_short(*_, **__):
@@ -236,7 +236,7 @@ def test_no_hook_carries_out_a_pause_that_was_cut_short(bench, monkeypatch, mome
 
 def test_a_member_that_is_said_to_be_paused_already_does_not_run(bench):
     b, state = with_three(bench)
-    b.engine.is_paused = True
+    b.engine.store.change(paused=True)
     assert run_action(b, "pause", state)["output"] == "paused already"
     assert not b.engine.is_running
 
@@ -246,7 +246,7 @@ def test_a_member_runs_again_if_its_pause_cannot_be_remembered(bench, monkeypatc
         raise OSError(errno.ENOSPC, "No space left on device")
 
     def fill_disk():
-        monkeypatch.setattr(b.engine, "pause", fail)
+        monkeypatch.setattr(b.engine.store, "save", fail)
         monkeypatch.setattr(b.engine, "prepare", fail)
 
     b, state = with_three(bench)
@@ -256,14 +256,12 @@ def test_a_member_runs_again_if_its_pause_cannot_be_remembered(bench, monkeypatc
     assert b.engine.is_running
 
 
-@pytest.mark.parametrize(
-    ("action", "first"), [("resume", "pause"), ("rotate-certificates", "renew_certificates")]
-)
-def test_a_hook_follows_an_action_that_was_cut_short(bench, monkeypatch, action, first):
+@pytest.mark.parametrize("action", ["resume", "rotate-certificates"])
+def test_a_hook_follows_an_action_that_was_cut_short(bench, monkeypatch, action):
     b, state = with_three(bench)
     run_action(b, "pause", state)
     b.engine.wakes.clear()
-    monkeypatch.setattr(b.engine, first, cut_short)
+    monkeypatch.setattr(b.engine.store, "save", cut_short)
     with pytest.raises(KeyboardInterrupt):
         run_action(b, action, state)
     assert b.engine.wakes
@@ -354,14 +352,14 @@ def test_the_other_units_hear_of_a_promotion_at_once(bench, monkeypatch):
     """Until the Juju leader has made the users, the new primary refuses its own clients."""
     b, state = with_three(bench)
     view = replace(b.engine.cluster.view(), standby=StandbyView("following", "https://a:1"))
-    monkeypatch.setattr(b.engine, "look", lambda *_: view)
+    monkeypatch.setattr(b.engine, "probe_cluster", lambda *_: view)
     state = b.run(b.context.on.update_status(), replace(state, leader=False))
     assert peer_bag(b.run(b.context.on.action("promote"), state)) != peer_bag(state)
 
 
 def make_standby(b, phase):
     view = replace(b.engine.cluster.view(), standby=StandbyView(phase, "https://a:1"))
-    b.engine.look = lambda *_: view
+    b.engine.probe_cluster = lambda *_: view
 
 
 @pytest.mark.parametrize(
@@ -377,7 +375,7 @@ def test_a_standby_that_is_being_filled_refuses_what_needs_its_data(bench, actio
 def test_an_etcd_that_a_promotion_stopped_says_why_it_does_not_compact(bench):
     b, state = with_three(bench)
     view = replace(b.engine.cluster.view(), is_fenced=True)
-    b.engine.look = lambda *_: view
+    b.engine.probe_cluster = lambda *_: view
     with pytest.raises(testing.ActionFailed, match="a standby took over"):
         run_action(b, "compact", state)
 
@@ -503,10 +501,13 @@ def test_a_unit_that_is_merely_stopped_is_waited_for(bench):
     assert not any(isinstance(step, ForceAlone) for step in b.engine.steps)
 
 
-@pytest.mark.parametrize("trouble", [{"is_paused": True}, {"data": DataState.UNMOUNTED}])
-def test_a_unit_that_cannot_take_part_begins_no_rebuild(bench, trouble):
+@pytest.mark.parametrize(
+    ("paused", "data"), [(True, DataState.OURS), (False, DataState.UNMOUNTED)]
+)
+def test_a_unit_that_cannot_take_part_begins_no_rebuild(bench, paused, data):
     b, state = lost(bench)
-    vars(b.engine).update(trouble)
+    b.engine.store.change(paused=paused)
+    b.engine.data = data
     with pytest.raises(testing.ActionFailed, match="cannot take part"):
         run_action(b, "rebuild-cluster", state, confirm="7")
     assert "rebuild" not in app_bag(state)

@@ -16,6 +16,7 @@ from etcd_charm.workload.engines.interface import Followed
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.key_files import KeyFiles
 from etcd_charm.workload.moves import FormerListeners
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_workload_files import (
     NOW,
@@ -72,7 +73,7 @@ def test_the_leader_records_the_slowest_round_trip_only_when_asked_to():
     assert decide_shown(lan, 128) == 0
     measured = dataclasses.replace(lan, settings=Settings(network_profile="measured"))
     assert decide_record(measured) == 128
-    assert decide_record(dataclasses.replace(measured, round_trip_ms=128)) is None
+    assert decide_record(change_facts(measured, round_trip_ms=128)) is None
 
 
 def render(paths, authorities, mode=config_files.STEADY, **options):

@@ -25,7 +25,7 @@ from etcd_charm.workload.backups.restoring import name_fresh
 from etcd_charm.workload.backups.snapshots import write_for_login_user
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import MemoryFile, RestoreMemory
+from etcd_charm.workload.machine.state import RestoreProgress, StateStore
 from etcd_charm.workload.machine.storage import COPY
 from tests.unit.etcd_charm.test_machine_steps import Machine, authorities, machine, paths
 
@@ -108,7 +108,7 @@ def test_data_that_moves_to_storage_is_served_after_a_power_loss(machine, tmp_pa
         machine.workload.execute(StartMember(), None)
         assert read_log(machine) == b"log", after
         followed = machine.workload.prepare(wanted, storage).fingerprint
-        if MemoryFile(machine.paths.memory).load().started_with != followed:
+        if StateStore(machine.paths.memory).load().started_with != followed:
             machine.workload.execute(RestartMember(followed), None)
         assert read_log(machine) == b"log", after
         assert machine.paths.data.resolve().parent == storage
@@ -124,7 +124,7 @@ def test_data_is_safe_on_new_storage_before_the_charm_remembers_that_it_is_there
     machine.fill()
     storage, synced = machine.paths.root / "storage", tmp_path / "synced"
     storage.mkdir()
-    run_program, remember = host.run_program, MemoryFile.change
+    run_program, remember = host.run_program, StateStore.change
     homes: list[bytes] = []
 
     def sync(arguments, **options):
@@ -139,7 +139,7 @@ def test_data_is_safe_on_new_storage_before_the_charm_remembers_that_it_is_there
         return remember(file, **changes)
 
     monkeypatch.setattr(host, "run_program", sync)
-    monkeypatch.setattr(MemoryFile, "change", change)
+    monkeypatch.setattr(StateStore, "change", change)
     machine.workload.prepare(machine.workload._wanted, storage)
     machine.workload.execute(RestartMember("c1"), None)
     assert homes == [b"log"]
@@ -152,13 +152,13 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
     machine, tmp_path_factory, serves, then
 ):
     machine.fill()
-    memory, home = MemoryFile(machine.paths.memory), machine.paths.data.resolve().parent
+    memory, home = StateStore(machine.paths.memory), machine.paths.data.resolve().parent
     before = tmp_path_factory.mktemp("before") / "root"
     shutil.copytree(machine.paths.root, before, symlinks=True)
     for after in range(100):
         shutil.rmtree(machine.paths.root)
         shutil.copytree(before, machine.paths.root, symlinks=True)
-        order = RestoreMemory("r1", "new", "token", "ready", "/nowhere", keeps_backup=False)
+        order = RestoreProgress("r1", "new", "token", "ready", "/nowhere", keeps_backup=False)
         memory.change(restore=order)
         fresh = name_fresh(home, "r1")
         fresh.mkdir()
@@ -166,7 +166,7 @@ def test_a_restore_that_loses_power_serves_or_is_taken_back(
         machine.starts = serves
         is_finished = interrupt(machine, SwapRestored("r1"), after)
         machine.workload.execute(then, None)
-        state = machine.workload.read_restore().state
+        state = machine.parts.snapshots.read_restore().state
         assert state in (RestoreState.RESTORED, RestoreState.FAILED), after
         is_restored = state is RestoreState.RESTORED
         assert read_log(machine) == (b"restored" if is_restored else b"log"), after
@@ -203,7 +203,7 @@ def test_adopted_data_is_forced_whenever_it_is_ours(machine):
         if machine.data.read_state("token", storage) is DataState.OURS:
             assert machine.is_forced(), after
             return
-        assert not MemoryFile(machine.paths.memory).load().founded_token, after
+        assert not StateStore(machine.paths.memory).load().founded_token, after
     pytest.fail("the data is never adopted")
 
 
@@ -211,7 +211,7 @@ def test_a_member_that_stops_for_a_rebuild_still_knows_how_far_it_was(machine, m
     """Else a unit with less would be taken for the one with the most recent log."""
     monkeypatch.setattr(RaftkvEngine, "read_position", lambda *_: LogPosition(1, 7))
     machine.fill()
-    memory = MemoryFile(machine.paths.memory)
+    memory = StateStore(machine.paths.memory)
     for after in range(100):
         order = StopForRebuild(f"r{after}")
         memory.change(log_index=0)

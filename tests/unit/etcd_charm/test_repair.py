@@ -14,7 +14,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import BeginRepair, RemoveMember, SetDataAside
 from etcd_charm.workload.engines import etcd_crashes
 from etcd_charm.workload.machine import damage_file
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.test_decisions import ME, facts, member, view
@@ -81,7 +81,7 @@ def test_check_consistency_replaces_nobody_without_a_majority(bench):
 
 
 def test_what_a_failed_start_leaves_is_no_data(paths):
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     directory = data.create("token", None)
     (directory / "member/wal").mkdir(parents=True)
     (directory / damage_file.NEEDS_REPAIR).touch()

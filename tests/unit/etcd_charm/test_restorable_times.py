@@ -23,7 +23,7 @@ class Story:
 
     def __init__(self, bench) -> None:
         self.bench, self.state = related(bench)
-        self.store, self.folder = self.bench.engine.store, name_own_folder(self.state)
+        self.store, self.folder = self.bench.engine.bucket_store, name_own_folder(self.state)
         self.bag = self.state.get_relations("cluster")[0].local_app_data
         self.take_snapshot(1, revision=5, second=5)
         self.archive("1", revision=6, second=10)

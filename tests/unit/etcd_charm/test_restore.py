@@ -7,7 +7,7 @@ import json
 import pytest
 from ops import testing
 
-from etcd_charm.cluster.conditions import Level
+from etcd_charm.cluster.conditions import Code, Level
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import (
     Claim,
@@ -30,6 +30,7 @@ from etcd_charm.cluster.steps import (
     WokenBy,
 )
 from etcd_charm.reconcile.relations import bags
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.conftest import app_bag, peer_bag
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_decisions import ME, dying, facts
@@ -181,7 +182,7 @@ def test_the_others_stop_and_show_it():
     assert describe_step(known) == ""
     stopped = dataclasses.replace(known, engine=EngineFacts(data=DataState.OURS))
     assert decide(stopped).steps == (StopMember(),), "its machine would start it at boot"
-    assert decide(dataclasses.replace(stopped, restore_shown="r1 stopped")).steps == ()
+    assert decide(change_facts(stopped, restore_step="r1 stopped")).steps == ()
     assert describe_step(stopped) == "r1 stopped"
     report = describe(stopped, decide(stopped))
     assert report.level is Level.MAINTENANCE
@@ -293,7 +294,7 @@ def test_nobody_waits_stopped_for_a_unit_that_was_added_since(called):
         engine=engine,
         restore=dataclasses.replace(ORDER, gathers=True),
         peers=peers,
-        restore_shown="r1 stop" if called else "r1 ready",
+        restore_step="r1 stop" if called else "r1 ready",
     )
     assert decide(known).steps == ((SwapRestored("r1"),) if called else ())
     assert describe_step(known) == ("r1 stop" if called else "r1 ready")
@@ -311,7 +312,7 @@ def test_restored_data_that_is_still_being_read_waits_for_nobody():
 @pytest.mark.parametrize(
     ("problem", "reason"),
     [
-        (NeedsOperator("attach it again"), "attach it again"),
+        (NeedsOperator(Code.BACKUP_FAILING, "attach it again"), "attach it again"),
         (OSError(errno.EIO, "Input/output error"), ".*Input/output error"),
     ],
 )
@@ -454,7 +455,7 @@ def test_a_paused_leader_records_how_a_restore_ended(state, claim):
 def test_a_paused_unit_refuses_a_restore_before_it_prepares_any(bench, source):
     b = bench(units={"etcd/0": "active", "etcd/1": "active"})
     state = with_snapshot(b.found(), source)
-    b.engine.is_paused = True
+    b.engine.store.change(paused=True)
     with pytest.raises(testing.ActionFailed, match="paused: run the action resume"):
         run_action(b, "restore", state)
     assert not b.engine.restored

@@ -28,8 +28,9 @@ from etcd_charm.cluster.steps import ForceAlone, SetDataAside, StartMember, Stop
 from etcd_charm.reconcile.relations.bags import decode_rebuild, encode_rebuild
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_machine_steps import machine
@@ -50,19 +51,19 @@ def returned(paths, tmp_path):
 
 
 def test_a_member_starts_on_storage_that_came_with_its_data(paths, returned, machine):
-    machine.workload._storage = returned
+    machine.workload.storage = returned
     machine.workload.execute(StartMember(), None)
-    assert MemoryFile(paths.memory).load().home, "its next start waits for nobody"
+    assert StateStore(paths.memory).load().home, "its next start waits for nobody"
     assert paths.data.resolve() == returned / "data"
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     assert data.read_state("token", returned) is DataState.OURS
 
 
 def test_data_of_a_removed_member_goes_aside_once(paths, returned, machine):
-    machine.workload._storage = returned
+    machine.workload.storage = returned
     machine.workload.execute(SetDataAside("the cluster removed this member"), None)
     assert list(returned.glob("aside-*/member"))
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     assert data.read_state("token", returned) is DataState.NEW
 
 
@@ -76,8 +77,8 @@ def all_new(*, shown: bool, with_member: bool = False):
         )
         for peer in known.peers
     )
-    return dataclasses.replace(
-        known, peers=peers, claim=dataclasses.replace(known.claim, unit=UnitName("etcd/9"))
+    return change_facts(
+        known, peers=peers, claim=dataclasses.replace(known.record.claim, unit=UnitName("etcd/9"))
     )
 
 
@@ -112,7 +113,7 @@ def with_returned_storage(listed, *, rebuilt: str, outlived: str):
     """Return what unit 7 knows beside the older units 1 and 2. Unit 5 is gone."""
     known, unit = all_new(shown=True, with_member=True), UnitName("etcd/7")
     voters = (member(number, is_reachable=number == 1) for number in listed)
-    return dataclasses.replace(
+    return change_facts(
         known,
         unit=unit,
         engine=EngineFacts(data=DataState.OURS, is_homeless=True, outlived=outlived),
@@ -193,7 +194,7 @@ def test_a_log_that_a_rebuild_gave_up_loses_the_next_whatever_its_term(
 
 
 def test_the_note_of_a_rebuild_moves_with_the_data(paths, tmp_path, machine):
-    data, storage = DataDirectory(paths, MemoryFile(paths.memory)), tmp_path / "storage"
+    data, storage = DataDirectory(paths, StateStore(paths.memory)), tmp_path / "storage"
     storage.mkdir()
     (data.create("token", None) / "log").write_text("entries")
     data.note_outlived(None, "r1")
@@ -213,7 +214,7 @@ def test_a_member_notes_the_last_rebuild(bench):
 
 def test_the_note_of_a_rebuild_goes_with_the_storage(paths, returned, machine):
     assert not machine.workload.inspect("token", returned).outlived
-    DataDirectory(paths, MemoryFile(paths.memory)).note_outlived(returned, "r1")
+    DataDirectory(paths, StateStore(paths.memory)).note_outlived(returned, "r1")
     assert machine.workload.inspect("token", returned).outlived == "r1"
     assert (returned / "outlived-rebuild").is_file()
 
@@ -316,8 +317,8 @@ def test_a_rebuild_reads_and_continues_the_log_that_came_with_the_storage(
         return LogPosition(2, 7)
 
     monkeypatch.setattr(RaftkvEngine, "read_position", read_position)
-    workload, memory = machine.workload, MemoryFile(paths.memory)
-    workload._storage, workload._wanted = (
+    workload, memory = machine.workload, StateStore(paths.memory)
+    workload.storage, workload._wanted = (
         returned,
         dataclasses.replace(workload._wanted, token="token"),
     )

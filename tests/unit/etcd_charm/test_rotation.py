@@ -48,6 +48,7 @@ from etcd_charm.workload.certificates import (
 )
 from etcd_charm.workload.key_files import KeyFiles
 from raftkv.server.trust.revocation import load
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_workload_files import NOW, authorities, make_wanted, paths
@@ -99,7 +100,7 @@ def test_a_rotation_waits_until_a_member_that_leaves_is_gone(place):
     assert decide_rotation(gone).rotation is not None
     known = dataclasses.replace(gone, units_known=gone.units_known | {leaver.unit})
     assert decide_rotation(known).rotation is not None, "it never was a member"
-    known = dataclasses.replace(known, **{place: (leaver,)})
+    known = change_facts(known, **{place: (leaver,)})
     assert decide_rotation(known).rotation is None
     assert describe_progress(known).endswith("1 of 2 units, waiting for etcd/1")
     assert decide(known).waiting.woken_by is WokenBy.TIMER
@@ -617,9 +618,9 @@ def test_the_leader_of_a_rotation_asks_again_only_for_what_is_its_own():
 
 def test_a_hook_that_changes_nothing_counts_this_unit_too():
     """It prepares no files, so it does not know what the engine was to be started with."""
-    known = facts(rotation=TRUST, wanted="", rotation_shown="r1 trust")
+    known = facts(rotation=TRUST, wanted="", rotation_step="r1 trust")
     assert "1 of 1 units" in describe_progress(known)
-    assert "0 of 1 units" in describe_progress(dataclasses.replace(known, rotation_shown=""))
+    assert "0 of 1 units" in describe_progress(change_facts(known, rotation_step=""))
 
 
 @pytest.mark.parametrize("name", ["2001:DB8::1", "2001:0db8::1", "Etcd.Example.org"])

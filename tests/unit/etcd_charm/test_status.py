@@ -19,11 +19,12 @@ from etcd_charm.cluster.facts import (
 )
 from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.schedule import choose_wake
-from etcd_charm.cluster.status import describe, describe_app, list_notes
+from etcd_charm.cluster.status import describe, describe_app, describe_provider, list_notes
 from etcd_charm.workload import member_metrics, moves
-from etcd_charm.workload.executor import LocalWorkload
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
+from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.conftest import peer_bag
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_event_matrix import PEERS, changed
@@ -148,21 +149,21 @@ def test_a_machine_that_takes_no_files_is_looked_at_and_leaves(paths, monkeypatc
     def fail(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    MemoryFile(paths.memory).change(serving_url="https://10.0.0.0:2379")
+    StateStore(paths.memory).change(serving_url="https://10.0.0.0:2379")
     monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
     monkeypatch.setattr(member_metrics, "fetch", lambda *_: SLOW_SYNCS)
     monkeypatch.setattr(tempfile, "mkstemp", fail)
-    workload = LocalWorkload(paths)
+    workload = open_workload(paths).service
     assert workload.inspect("", None).disk.sync_p99_ms == 995
-    moves.note_places(MemoryFile(paths.memory), view(member(0)), None)
-    workload.save_absences(((member(1).member_id, 5),))
-    workload.remember_leaving()
+    moves.note_places(StateStore(paths.memory), view(member(0)), None)
+    store = StateStore(paths.memory)
+    store.note(absences=((member(1).member_id, 5),), has_left=True)
     with pytest.raises(OSError, match="No space"):
-        workload.pause(paused=True)
+        store.change(paused=True)
 
 
 def test_a_slow_disk_of_long_ago_is_not_said_of_an_idle_member(paths, monkeypatch):
-    memory, workload = MemoryFile(paths.memory), LocalWorkload(paths)
+    memory, workload = StateStore(paths.memory), open_workload(paths).service
     memory.change(serving_url="https://10.0.0.0:2379")
     monkeypatch.setattr(host, "read_properties", lambda *_: {"ActiveState": "active"})
     monkeypatch.setattr(member_metrics, "fetch", lambda *_: SLOW_SYNCS)
@@ -214,7 +215,7 @@ def test_a_disk_that_is_nearly_full_is_said_beside_the_health():
 def test_a_failed_restore_is_named_until_an_operator_takes_it_out_of_the_status():
     """The machine remembers it for longer: the action cancels the note of the application."""
     known = healthy(3, restore_problem="no room")
-    assert read_notes(dataclasses.replace(known, restore_failure="no room")) == (
+    assert read_notes(change_facts(known, restore_failure="no room")) == (
         "the last restore failed",
     )
     assert read_notes(known) == ()
@@ -363,24 +364,22 @@ def test_a_related_certificate_that_serves_on_is_not_said_to_be_missing(paths, m
     paths.server_authority.parent.mkdir(parents=True, exist_ok=True)
     for authority, words in (("", "provider"), ("theirs", "provider to renew")):
         paths.server_authority.write_text(authority)
-        engine = LocalWorkload(paths).inspect("", None)
-        known = facts(engine=engine, authority_problem="it refused: why")
+        engine = open_workload(paths).service.inspect("", None)
+        known = facts(engine=engine, provider_note=describe_provider("it refused: why", engine))
         assert f"waiting for the TLS {words}: it refused: why" in read_notes(known)
 
 
 def test_a_rotation_says_how_far_it_is_and_when_it_ended():
     rotation = Rotation("r1", "peer", "trust")
-    known = dataclasses.replace(
-        healthy(3), rotation=rotation, wanted="", rotation_shown="r1 trust"
-    )
+    known = change_facts(healthy(3), rotation=rotation, wanted="", rotation_step="r1 trust")
     text = (
         "3 members, tolerates 1 failure, rotating the peer authority: phase 1 of 2, 1 of 3 units, "
         "waiting for etcd/1, etcd/2"
     )
     assert describe_app(known, decide(known)).message == text
-    ended = dataclasses.replace(known, rotation=None, rotated=Rotated("peer", 1000), now_s=1300)
+    ended = change_facts(known, rotation=None, rotated=Rotated("peer", 1000), now_s=1300)
     assert describe_app(ended, decide(ended)).message.endswith("peer authority replaced 5 min ago")
-    ahead = dataclasses.replace(ended, rotated=Rotated("peer", 100_000))
+    ahead = change_facts(ended, rotated=Rotated("peer", 100_000))
     for old in (dataclasses.replace(ended, now_s=100_000), ahead):
         assert describe_app(old, decide(old)).message == "3 members, tolerates 1 failure"
 

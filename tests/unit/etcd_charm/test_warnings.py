@@ -13,7 +13,7 @@ from etcd_charm.cluster.plan import decide
 from etcd_charm.cluster.status import describe, describe_app
 from etcd_charm.workload import space
 from etcd_charm.workload.machine import charm_metrics, host
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 from tests.unit.etcd_charm.test_workload_files import paths
@@ -107,12 +107,12 @@ def test_growth_is_a_trend_that_still_lasts(paths, monkeypatch):
     def measure(minute: int, size: int) -> int:
         monkeypatch.setattr("time.time", lambda: 10**9 + minute * 60)
         page = f"raftkv_live_data_bytes {size:e}\n".encode()
-        return space.measure(MemoryFile(paths.memory), page).growth_bytes_per_hour
+        return space.measure(StateStore(paths.memory), page).growth_bytes_per_hour
 
     sizes = (100, 200, 300, 400, 500, 500)
     assert [measure(5 * n, size) for n, size in enumerate(sizes)] == [0, 0, 0, 1200, 1200, 0]
     measure(200, 500)
-    assert len(MemoryFile(paths.memory).load().live_sizes) == 1
+    assert len(StateStore(paths.memory).load().live_sizes) == 1
 
 
 def test_the_application_names_units_with_nearly_full_disks():

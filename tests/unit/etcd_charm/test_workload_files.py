@@ -29,11 +29,11 @@ from etcd_charm.workload.engines.builds import Builds, read_version
 from etcd_charm.workload.engines.etcd import EtcdEngine
 from etcd_charm.workload.engines.interface import Addresses, Authorities, Wanted
 from etcd_charm.workload.engines.raftkv import RaftkvEngine
-from etcd_charm.workload.executor import LocalWorkload
 from etcd_charm.workload.key_files import KeyFiles
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import FirstStart, MemoryFile
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import FirstStart, StateStore
 from etcd_charm.workload.machine.storage import DataDirectory
 from tests.kit.waiting import wait_for
 
@@ -170,7 +170,7 @@ def test_listeners(bind, everywhere, listeners):
 
 
 def test_data_is_told_apart_by_its_cluster(paths):
-    memory = MemoryFile(paths.memory)
+    memory = StateStore(paths.memory)
     data = DataDirectory(paths, memory)
     assert data.read_state("token", None) is DataState.NEW
     directory = data.create("token", None)
@@ -186,7 +186,7 @@ def test_data_is_told_apart_by_its_cluster(paths):
 
 
 def test_storage_attached_later_does_not_hide_the_data(paths, tmp_path):
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     (data.create("token", None) / "wal").touch()
     late = tmp_path / "storage"
     late.mkdir()
@@ -196,7 +196,7 @@ def test_storage_attached_later_does_not_hide_the_data(paths, tmp_path):
 def test_data_moves_to_storage_that_comes_later_and_the_copy_stays_until_it_is_dropped(
     paths, tmp_path
 ):
-    memory = MemoryFile(paths.memory)
+    memory = StateStore(paths.memory)
     data = DataDirectory(paths, memory)
     directory = data.create("token", None)
     (directory / "wal").write_bytes(b"log")
@@ -218,7 +218,7 @@ def test_data_moves_to_storage_that_comes_later_and_the_copy_stays_until_it_is_d
 
 
 def test_a_move_makes_no_hole_of_zeros(paths, tmp_path):
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     (data.create("token", None) / "wal").write_bytes(b"log" + bytes(1 << 20))
     late = tmp_path / "storage"
     late.mkdir()
@@ -228,7 +228,7 @@ def test_a_move_makes_no_hole_of_zeros(paths, tmp_path):
 
 
 def test_storage_that_holds_something_is_not_overwritten(paths, tmp_path):
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     (data.create("token", None) / "wal").touch()
     late = tmp_path / "storage"
     (late / "data").mkdir(parents=True)
@@ -240,7 +240,7 @@ def test_storage_that_holds_something_is_not_overwritten(paths, tmp_path):
 def test_an_empty_mount_point_is_not_an_empty_member(paths, tmp_path):
     storage = tmp_path / "storage"
     storage.mkdir()
-    memory = MemoryFile(paths.memory)
+    memory = StateStore(paths.memory)
     data = DataDirectory(paths, memory)
     (data.create("token", storage) / "wal").touch()
     memory.change(home_was_mount=True)
@@ -250,7 +250,7 @@ def test_an_empty_mount_point_is_not_an_empty_member(paths, tmp_path):
 def test_storage_of_this_member_is_known_again_under_another_name(paths, tmp_path):
     first, second = tmp_path / "data-0", tmp_path / "data-1"
     first.mkdir()
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     (data.create("token", first) / "wal").touch()
     first.rename(second)
     assert data.read_state("token", None) is DataState.DETACHED
@@ -259,7 +259,7 @@ def test_storage_of_this_member_is_known_again_under_another_name(paths, tmp_pat
 
 
 def test_what_a_newer_charm_remembered_does_not_hinder_the_way_back(paths):
-    memory = MemoryFile(paths.memory)
+    memory = StateStore(paths.memory)
     memory.change(founded_token="t")
     text = paths.memory.read_text().replace("{", '{"from_the_future": 1,', 1)
     paths.memory.write_text(text)
@@ -269,16 +269,16 @@ def test_what_a_newer_charm_remembered_does_not_hinder_the_way_back(paths):
 def test_storage_that_goes_is_seen(paths, tmp_path):
     storage = tmp_path / "storage"
     storage.mkdir()
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     (data.create("token", storage) / "wal").touch()
     assert data.read_state("token", storage) is DataState.OURS
     assert data.read_state("token", None) is DataState.DETACHED
 
 
 def test_memory_survives_and_is_private(paths):
-    memory = MemoryFile(paths.memory)
+    memory = StateStore(paths.memory)
     memory.change(first_start=FirstStart("a=b", "new"), founded_token="t")
-    again = MemoryFile(paths.memory).load()
+    again = StateStore(paths.memory).load()
     assert again.first_start == FirstStart("a=b", "new")
     assert again.founded_token == "t"
     assert mode_of(paths.memory) == 0o600
@@ -507,7 +507,7 @@ def test_options_that_change_without_a_hook_are_noticed_by_the_unit_that_leads(
     script.write_text(render_watch(paths, authorities).replace("/usr/bin/juju-exec", str(juju)))
     environment = {"PATH": os.environ["PATH"], "TABLES": str(tmp_path), "ASK_S": "0.05"}
     options.write_text('{"quota":"4G"}')
-    machine = LocalWorkload(paths)
+    machine = open_workload(paths).host
     command = ["/bin/sh", str(script)]
     with subprocess.Popen(command, env=environment, start_new_session=True) as watch:
         try:
@@ -615,7 +615,7 @@ def test_an_etcd_is_asked_for_alarms_without_a_request_of_version_2(paths, autho
 
 
 def test_storage_that_is_too_small_is_told_the_size_with_its_reserve(paths, tmp_path, monkeypatch):
-    data = DataDirectory(paths, MemoryFile(paths.memory))
+    data = DataDirectory(paths, StateStore(paths.memory))
     with (data.create("token", None) / "wal").open("wb") as file:
         file.truncate(100 << 20)
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=110 << 20))

@@ -6,7 +6,6 @@ import pytest
 from ops import testing
 
 from etcd_charm.cluster.steps import StartJoiner, StopMember, SwapRestored
-from etcd_charm.workload.engines.interface import FollowedOptions
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.test_actions import run_action
 from tests.unit.etcd_charm.test_operations import with_three
@@ -128,7 +127,7 @@ def test_a_unit_that_joined_beside_a_wrong_option_remembers_what_it_follows(benc
 def test_where_no_former_settings_are_known_nothing_is_promised(bench, name):
     """A charm from before has not recorded them."""
     b, state = with_three(bench)
-    b.engine.options = FollowedOptions()
+    b.engine.store.change(options={}, options_record={})
     state = change(with_app(state, options=""), config=TYPO)
     prepared = len(b.engine.prepared)
     with pytest.raises(testing.ActionFailed, match="nothing was done: wrong option quota"):
@@ -177,9 +176,9 @@ def test_the_watch_forgets_options_that_a_hook_has_replaced(bench, config, seen)
 @pytest.mark.parametrize("knows_former", [True, False])
 def test_a_cluster_that_does_not_answer_is_not_said_to_keep_running(bench, knows_former):
     b, state = with_three(bench)
-    b.engine.look = lambda *_: None
+    b.engine.probe_cluster = lambda *_: None
     if not knows_former:
-        b.engine.options = FollowedOptions()
+        b.engine.store.change(options={}, options_record={})
         state = with_app(state, options="")
     state = b.run(b.context.on.config_changed(), change(state, config=TYPO))
     for shown in (state.unit_status, state.app_status):

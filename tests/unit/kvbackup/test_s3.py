@@ -19,11 +19,11 @@ import urllib3
 
 from etcd_charm.cluster.interfaces.buckets import TERMS
 from etcd_charm.reconcile.relations.credentials import now
-from etcd_charm.workload.backups import local
+from etcd_charm.workload.backups.archive import GOOD_HOLDS_S
 from etcd_charm.workload.certificates import issue_leaf, make_authority
-from etcd_charm.workload.executor import LocalWorkload
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.local import open_workload
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import StateStore
 from kvbackup.errors import BackupError
 from kvbackup.repository.layout import Kind
 from kvbackup.repository.repository import Repository
@@ -126,7 +126,9 @@ def serving(answers: type[Answers], context: ssl.SSLContext | None = None):
 
 def put(endpoint: str, archive, **options: str) -> str:
     bucket = Bucket("backups", "a", "s", endpoint, **options)
-    store = LocalWorkload(Paths(charm=archive.parent, root=archive.parent)).open_store(bucket)
+    store = open_workload(Paths(charm=archive.parent, root=archive.parent)).archive.open_store(
+        bucket
+    )
     with pytest.raises(BackupError) as problem:
         put_file(store, archive, "prod-etcd")
     return str(problem.value)
@@ -236,7 +238,7 @@ def test_a_bucket_is_asked_anew_when_it_has_changed_or_some_minutes_later(tmp_pa
                 self.refuse(403, "InvalidAccessKeyId")
 
     paths = Paths(charm=tmp_path, root=tmp_path)
-    memory, workload = MemoryFile(paths.memory), LocalWorkload(paths)
+    memory, workload = StateStore(paths.memory), open_workload(paths).archive
     with serving(Counting) as endpoint:
         bucket = Bucket("backups", "wrong", "s", endpoint)
         assert "access-key" in workload.check_bucket(bucket)
@@ -245,7 +247,7 @@ def test_a_bucket_is_asked_anew_when_it_has_changed_or_some_minutes_later(tmp_pa
         bucket = replace(bucket, access_key="right")
         assert workload.check_bucket(bucket) == workload.check_bucket(bucket) == ""
         assert len(asked) == 2
-        memory.change(bucket_asked_s=memory.load().bucket_asked_s - local.GOOD_HOLDS_S)
+        memory.change(bucket_asked_s=memory.load().bucket_asked_s - GOOD_HOLDS_S)
         assert workload.check_bucket(bucket) == ""
         assert len(asked) == 3
     assert paths.memory.stat().st_mode & 0o777 == 0o600

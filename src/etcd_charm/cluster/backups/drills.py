@@ -22,10 +22,15 @@ def plan_first_drill(now_s: int) -> DrillRecord:
 
 def is_drill_due(facts: Facts) -> bool:
     """Whether this unit should start a drill now. Problems that the status names already put it off."""
-    record, snapshot = facts.drill, facts.snapshot
-    if record is None or not can_back_up(facts) or needs_base(facts) or facts.archive.problem:
+    record, snapshot = facts.backups.drill, facts.record.snapshot
+    if (
+        record is None
+        or not can_back_up(facts)
+        or needs_base(facts)
+        or facts.backups.archive.problem
+    ):
         return False
-    if facts.bucket_problem or facts.bucket_awaited or facts.snapshot_key_problem:
+    if facts.backups.obstacles:
         return False
     is_fresh = snapshot is not None and facts.now_s - snapshot.verified_s < FRESH_S
     is_time = not facts.now_s < record.next_s <= facts.now_s + WEEK_S  # or the clock was ahead

@@ -55,7 +55,7 @@ def decide_snapshot(facts: Facts, scheduled_s: int | None) -> Job | None:
 
 def can_back_up(facts: Facts) -> bool:
     """Whether this unit is the Juju leader of a cluster that has all its data and a quorum."""
-    if not facts.is_leader or facts.is_dying or facts.restore or facts.rebuild:
+    if not facts.is_leader or facts.is_dying or facts.record.restore or facts.record.rebuild:
         return False
     return facts.view is not None and facts.view.has_quorum and not facts.view.is_being_filled
 
@@ -65,7 +65,7 @@ def _is_scheduled_overdue(facts: Facts, scheduled_s: int | None) -> bool:
 
     None is taken while the leader's machine is off, and before another unit leads.
     """
-    record = facts.snapshot
+    record = facts.record.snapshot
     if record is not None and record.problem:
         return record.unit != facts.unit or has_passed(AGAIN_S, record.taken_s, facts.now_s)
     if record is not None and (
@@ -77,11 +77,11 @@ def _is_scheduled_overdue(facts: Facts, scheduled_s: int | None) -> bool:
 
 def needs_base(facts: Facts) -> bool:
     """Whether the bucket needs a snapshot. A request from before the last good one is out of date."""
-    settings, record = facts.settings, facts.snapshot
+    settings, record = facts.settings, facts.record.snapshot
     if not settings.archive_age_s:  # no archiver runs that could request the first one
         is_default = settings.has_default_schedule and bool(settings.snapshot_schedule)
         return is_default and not (record and record.verified_s)
-    requested_s = facts.archive.requested_s
+    requested_s = facts.backups.archive.requested_s
     if record is not None and not record.problem and record.finished_s <= facts.now_s:
         return requested_s > record.finished_s
     return requested_s > 0
@@ -89,9 +89,9 @@ def needs_base(facts: Facts) -> bool:
 
 def is_trigger_due(facts: Facts) -> bool:
     """Whether the bucket needs a snapshot and can take it, and the rate limit allows one."""
-    if facts.bucket_problem or facts.bucket_awaited or facts.snapshot_key_problem:
+    if facts.backups.obstacles:
         return False
-    recent = list_recent_triggers(facts.snapshot, facts.now_s)
+    recent = list_recent_triggers(facts.record.snapshot, facts.now_s)
     pause_s = min((TRIGGER_PAUSE_S << len(recent)) // 2, TRIGGER_PAUSE_MAX_S)
     return needs_base(facts) and (not recent or has_passed(pause_s, recent[-1], facts.now_s))
 
@@ -104,8 +104,8 @@ def list_recent_triggers(record: SnapshotRecord | None, now_s: int) -> tuple[int
 
 def record_snapshot(facts: Facts, job: Job, problem: str, finished_s: int) -> SnapshotRecord:
     """Return the record of a snapshot that began when the facts were gathered."""
-    last_good_s = facts.snapshot.verified_s if facts.snapshot else 0
-    triggered_s = list_recent_triggers(facts.snapshot, finished_s)
+    last_good_s = facts.record.snapshot.verified_s if facts.record.snapshot else 0
+    triggered_s = list_recent_triggers(facts.record.snapshot, finished_s)
     if job is Job.TRIGGERED_SNAPSHOT:
         triggered_s += (finished_s,)
     verified_s = last_good_s if problem else facts.now_s

@@ -3,7 +3,9 @@
 import enum
 from dataclasses import field
 
+from etcd_charm.cluster.conditions import Condition
 from etcdwire.data_classes import frozen
+from kvbackup.archiver.report import ArchiveReport
 
 
 @frozen
@@ -66,3 +68,14 @@ class BackupSummary:
     is_archiving: bool = False
     """Whether the Juju leader should archive changes."""
     drill: DrillRecord | None = None
+
+
+@frozen
+class BackupFacts:
+    """What the Juju leader knows of the bucket. Empty on other units."""
+
+    obstacles: tuple[Condition, ...] = ()
+    """What keeps backups from the bucket."""
+    archive: ArchiveReport = field(default_factory=ArchiveReport)
+    drill: DrillRecord | None = None
+    """`None` without a bucket, or with drills turned off."""

@@ -15,18 +15,13 @@ PATIENCE_S: Final = 120
 
 def list_backup_conditions(facts: Facts) -> Iterator[Condition]:
     """Give the conditions of the bucket, the archive, the last snapshot and the last drill."""
-    if facts.snapshot_key_problem:
-        yield Code.BACKUP_FAILING.report(facts.snapshot_key_problem)
-    if facts.bucket_problem:
-        yield Code.BACKUP_FAILING.report(f"snapshots stay on the units: {facts.bucket_problem}")
-    if facts.bucket_awaited:
-        yield Code.BACKUP.report(facts.bucket_awaited)
+    yield from facts.backups.obstacles
     yield from _list_archive(facts)
     yield from _list_snapshot(facts)
-    if facts.drill is not None and facts.drill.taken_s:
-        is_failed = facts.drill.outcome.result is DrillResult.FAILED
+    if facts.backups.drill is not None and facts.backups.drill.taken_s:
+        is_failed = facts.backups.drill.outcome.result is DrillResult.FAILED
         code = Code.DRILL_FAILED if is_failed else Code.BACKUP
-        yield code.report(f"restore drill {describe_drill(facts.drill, facts.now_s)}")
+        yield code.report(f"restore drill {describe_drill(facts.backups.drill, facts.now_s)}")
 
 
 def describe_drill(record: DrillRecord, now_s: int) -> str:
@@ -41,18 +36,18 @@ def describe_drill(record: DrillRecord, now_s: int) -> str:
 
 
 def _list_archive(facts: Facts) -> Iterator[Condition]:
-    report = facts.archive
+    report = facts.backups.archive
     if report.problem and facts.now_s - report.since_s >= PATIENCE_S:
         text = f"no changes archived for {format_age(facts.now_s - report.since_s)}"
         yield Code.ARCHIVE_BEHIND.report(f"{text}: {report.problem}", retry_after_s=RECHECK_S)
-    elif needs_base(facts) and not facts.bucket_awaited:
+    elif needs_base(facts) and not facts.backups.obstacles:
         subject = "recovery" if report.lacks_snapshot else "the bucket"
         text = f"{subject} needs a snapshot: one follows"
         yield Code.BACKUP.report(text, retry_after_s=RECHECK_S)
 
 
 def _list_snapshot(facts: Facts) -> Iterator[Condition]:
-    record, has_schedule = facts.snapshot, bool(facts.settings.snapshot_schedule)
+    record, has_schedule = facts.record.snapshot, bool(facts.settings.snapshot_schedule)
     if record is None:
         return
     if record.problem:

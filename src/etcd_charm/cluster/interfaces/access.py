@@ -99,7 +99,7 @@ def choose_access(facts: Facts) -> Access:
     urls = [url for member in view.members for url in member.client_urls] if view else []
     has_tls = bool(urls) and all(url.startswith("https://") for url in urls)
     is_enabled = facts.settings.auth_enabled and facts.settings.tls and has_tls
-    return Access(is_enabled, facts.users, facts.users_gone)
+    return Access(is_enabled, facts.clients.users, facts.clients.users_gone)
 
 
 def decide_access(facts: Facts) -> AccessDecision:
@@ -107,22 +107,22 @@ def decide_access(facts: Facts) -> AccessDecision:
     may_adopt = facts.engine.data in (DataState.FOREIGN, DataState.UNKNOWN)
     if facts.is_leader and may_adopt and not facts.is_cluster_known:
         # Recorded with the claim: by the time of `adopt-data` another unit may lead.
-        return AccessDecision(record=None if facts.access == UNKNOWN else UNKNOWN)
+        return AccessDecision(record=None if facts.record.access == UNKNOWN else UNKNOWN)
     if not facts.is_leader or facts.view is None or not facts.view.has_quorum:
         return AccessDecision()
     if facts.view.standby is not None:
         return _decide_for_standby(facts, facts.view.standby)
     if is_about_to_follow(facts):
-        return AccessDecision(record=None if facts.access == UNKNOWN else UNKNOWN)
+        return AccessDecision(record=None if facts.record.access == UNKNOWN else UNKNOWN)
     access = choose_access(facts)
     wanted = describe_access(access)
-    if wanted == (facts.access or OFF):
+    if wanted == (facts.record.access or OFF):
         return AccessDecision()
     if not access.is_enabled and facts.settings.auth_enabled and facts.settings.tls:
         return AccessDecision()  # on its way to TLS: nothing to take back, nothing to give yet
     if awaits_distrust(facts):
         return AccessDecision()
-    if knows_users(facts.access) != access.is_enabled and facts.access != UNKNOWN:
+    if knows_users(facts.record.access) != access.is_enabled and facts.record.access != UNKNOWN:
         # The hook that turns the switch may fail afterwards. No later one may then take the former
         # record for the truth, because the option is what it was.
         return AccessDecision(record=UNKNOWN)
@@ -134,10 +134,10 @@ def _decide_for_standby(facts: Facts, standby: StandbyView) -> AccessDecision:
 
     One in plain http keeps its record, because any other would restart its members with TLS.
     """
-    if not standby.has_auth and not must_serve_tls(facts.settings, facts.access):
+    if not standby.has_auth and not must_serve_tls(facts.settings, facts.record.access):
         return AccessDecision()
     record = GUARDED if standby.has_auth else UNKNOWN
-    return AccessDecision(record=None if facts.access == record else record)
+    return AccessDecision(record=None if facts.record.access == record else record)
 
 
 def is_about_to_follow(facts: Facts) -> bool:
@@ -157,11 +157,11 @@ def knows_users(record: str) -> bool:
 
 def awaits_distrust(facts: Facts) -> bool:
     """Whether auth stays on because a unit still trusts a certificate that is for one user only."""
-    if facts.settings.has_auth or not facts.is_leader or not is_on(facts.access):
+    if facts.settings.has_auth or not facts.is_leader or not is_on(facts.record.access):
         return False
     # A leaver serves to its end with the files that it has.
     others = (*facts.peers, *facts.leavers)
-    return bool(facts.client_trust) or any(peer.client_trust for peer in others)
+    return bool(facts.shown.client_trust) or any(peer.client_trust for peer in others)
 
 
 def must_serve_tls(settings: Settings, record: str) -> bool:

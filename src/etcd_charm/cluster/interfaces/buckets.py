@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.urls import has_login
 from kvbackup.errors import Terms
@@ -54,19 +55,23 @@ def decode_bucket(bag: Mapping[str, str], secret: Mapping[str, str]) -> Bucket |
         return None
     name = bag.get("bucket", "").strip()
     if not name:
-        raise NeedsOperator("the related s3 provider names no bucket: set its option bucket")
+        raise NeedsOperator(
+            Code.BUCKET_UNUSABLE, "the related s3 provider names no bucket: set its option bucket"
+        )
     endpoint = bag.get("endpoint", "").strip().rstrip("/") or AMAZON
     if "://" not in endpoint:
         endpoint = f"https://{endpoint}"
     if has_login(endpoint):
         raise NeedsOperator(
+            Code.BUCKET_UNUSABLE,
             "the related s3 provider has an endpoint with a login in front of the host: leave that "
-            "out, keys are options of their own"
+            "out, keys are options of their own",
         )
     if not is_endpoint(endpoint):
         raise NeedsOperator(
+            Code.BUCKET_UNUSABLE,
             f"the related s3 provider has the endpoint {endpoint!r}: it has to be a URL such as "
-            "https://s3.example.org, without a path"
+            "https://s3.example.org, without a path",
         )
     return Bucket(
         name=name,
@@ -98,12 +103,14 @@ def _decode_attributes(text: str) -> tuple[tuple[str, str], ...]:
         match = _ATTRIBUTE.fullmatch(entry)
         if match is None:
             raise NeedsOperator(
-                f"the related s3 provider has the attribute {entry!r}: it has to be Name=value"
+                Code.BUCKET_UNUSABLE,
+                f"the related s3 provider has the attribute {entry!r}: it has to be Name=value",
             )
         if _CUSTOMER_KEY in match[1].lower():
             raise NeedsOperator(
+                Code.BUCKET_UNUSABLE,
                 f"the related s3 provider has the attribute {match[1]}, which the charm does not "
-                "support: remove it there, and encrypt snapshots with the option snapshot-key"
+                "support: remove it there, and encrypt snapshots with the option snapshot-key",
             )
         if match[1].lower().removeprefix("x-amz-meta-") not in (
             CHECKSUM,
@@ -127,7 +134,8 @@ def _decode_chain(text: str) -> str:
         return "\n".join(base64.b64decode(str(line)).decode() for line in lines)
     except (binascii.Error, ValueError) as error:
         raise NeedsOperator(
-            "the related s3 provider has a tls-ca-chain that is no certificate: set it again"
+            Code.BUCKET_UNUSABLE,
+            "the related s3 provider has a tls-ca-chain that is no certificate: set it again",
         ) from error
 
 
@@ -142,8 +150,9 @@ def decode_snapshot_key(uri: str, secret: Mapping[str, str]) -> str:
         return key
     flaw = f"has {len(key)} characters in" if key else "lacks"
     raise NeedsOperator(
+        Code.SNAPSHOT_KEY_UNUSABLE,
         f"option snapshot-key: its secret {flaw} the field {KEY_FIELD}: put {KEY_LENGTH_MIN} or "
-        f"more there: juju update-secret {uri} {KEY_FIELD}#file=<file>"
+        f"more there: juju update-secret {uri} {KEY_FIELD}#file=<file>",
     )
 
 

@@ -192,5 +192,5 @@ def list_untrusting(facts: Facts, fingerprints: frozenset[str]) -> tuple[str, ..
     if facts.view is not None:
         answering = {member.member_id for member in facts.view.members if member.is_reachable}
     shown = {peer.unit: peer.client_trust for peer in facts.peers if peer.member_id in answering}
-    shown[facts.unit] = facts.client_trust
+    shown[facts.unit] = facts.shown.client_trust
     return tuple(sorted(unit for unit, trusted in shown.items() if not fingerprints <= trusted))

@@ -25,7 +25,7 @@ def list_application_urls(facts: Facts) -> tuple[str, ...]:
     if facts.view is None:
         return ()
     addresses = {name_member(peer.unit): peer.applications_address for peer in facts.peers}
-    addresses[name_member(facts.unit)] = facts.applications_address
+    addresses[name_member(facts.unit)] = facts.clients.applications_address
     return _move_all(facts.view, addresses)
 
 
@@ -34,7 +34,7 @@ def list_public_urls(facts: Facts) -> tuple[str, ...]:
     if facts.view is None:
         return ()
     addresses = {name_member(peer.unit): peer.public_address for peer in facts.peers}
-    addresses[name_member(facts.unit)] = facts.public_address
+    addresses[name_member(facts.unit)] = facts.clients.public_address
     return _move_all(facts.view, addresses)
 
 

@@ -30,7 +30,7 @@ JOINER_S = 20
 
 def describe_step(facts: Facts) -> str:
     """Return what this unit shows: the phase that its engine follows."""
-    rotation = facts.rotation
+    rotation = facts.record.rotation
     engine = facts.engine
     if rotation is None or not engine.is_running or engine.started_with != facts.wanted:
         return ""
@@ -49,7 +49,7 @@ def estimate_duration(facts: Facts) -> str:
 
 def describe_progress(facts: Facts) -> str:
     """Return how far a rotation is, or for a day that it has ended; empty if there is no news."""
-    rotation, rotated = facts.rotation, facts.rotated
+    rotation, rotated = facts.record.rotation, facts.record.rotated
     if rotation is not None:
         awaited = sorted(_list_awaited(facts, rotation), key=number_of)
         total = len(facts.units_alive.union(awaited))
@@ -69,7 +69,7 @@ def _list_awaited(facts: Facts, rotation: Rotation) -> frozenset[UnitName]:
     members = {peer.unit for peer in peers if peer.member_id} & facts.units_known
     shown = {peer.unit for peer in peers if peer.rotation_step == _name(rotation)}
     # A hook that prepares no files cannot tell what they amount to.
-    own = describe_step(facts) if facts.wanted else facts.rotation_shown
+    own = describe_step(facts) if facts.wanted else facts.shown.rotation_step
     if own == _name(rotation):
         shown.add(facts.unit)
     return (facts.units_alive | members) - shown
@@ -80,7 +80,11 @@ def await_phase(facts: Facts) -> Waiting:
 
     Members tell when they follow it. One that leaves, or a unit that never was one, may go without any event.
     """
-    awaited = _list_awaited(facts, facts.rotation) - {facts.unit} if facts.rotation else set()
+    awaited = (
+        _list_awaited(facts, facts.record.rotation) - {facts.unit}
+        if facts.record.rotation
+        else set()
+    )
     members = {peer.unit for peer in facts.peers if peer.member_id} & facts.units_alive
     who = WokenBy.PEER if awaited and awaited <= members else WokenBy.TIMER
     return Waiting("rotating an authority", who, JOINER_S if awaited else COMMIT_S)
@@ -88,7 +92,7 @@ def await_phase(facts: Facts) -> Waiting:
 
 def decide_rotation(facts: Facts) -> AppWrites:
     """Return how the Juju leader goes on with a rotation."""
-    rotation = facts.rotation
+    rotation = facts.record.rotation
     if rotation is None or not facts.is_leader:
         return AppWrites()
     if _list_awaited(facts, rotation):

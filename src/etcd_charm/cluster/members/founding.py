@@ -29,7 +29,7 @@ def decide_claim(facts: Facts) -> AppWrites:
     """Return the claim that the Juju leader writes or gives back, if any."""
     if not facts.is_leader or facts.is_cluster_known or not facts.has_peer_relation:
         return AppWrites()
-    if facts.claim is None and not facts.is_dying and facts.has_authorities:
+    if facts.record.claim is None and not facts.is_dying and facts.has_authorities:
         return AppWrites(claim=Claim(facts.unit, facts.fresh_token, facts.settings.engine))
     if _may_give_back(facts):
         return AppWrites(releases_claim=True)
@@ -44,8 +44,8 @@ def _may_give_back(facts: Facts) -> bool:
     """
     return (
         facts.is_dying
-        and facts.claim is not None
-        and facts.claim.unit == facts.unit
+        and facts.record.claim is not None
+        and facts.record.claim.unit == facts.unit
         and facts.engine.data is DataState.NEW
         and not facts.engine.founded_token
     )
@@ -53,7 +53,7 @@ def _may_give_back(facts: Facts) -> bool:
 
 def decide_founding(facts: Facts) -> Plan:
     """Decide for a unit with an empty data directory while no cluster is known."""
-    claim = facts.claim
+    claim = facts.record.claim
     if claim is None:
         if facts.is_leader:
             reason = "recording who founds the cluster"
@@ -68,9 +68,8 @@ def decide_founding(facts: Facts) -> Plan:
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, LEAVER_S))
     if claim.unit not in facts.units_known:
         return Plan(
-            blocked=Code.DATA_LOST.report(
-                f"{claim.unit} was to found the cluster and is gone",
-                "restore a snapshot, or run the action bootstrap-again on the leader",
+            blocked=Code.BOOTSTRAP_LOST.report(
+                f"{claim.unit} was to found the cluster and is gone"
             )
         )
     reason = f"waiting for {claim.unit} to found the cluster"
@@ -82,10 +81,7 @@ def decide_founding(facts: Facts) -> Plan:
 def _found(facts: Facts, claim: Claim) -> Plan:
     if facts.engine.founded_token == claim.token:
         return Plan(
-            blocked=Code.DATA_LOST.report(
-                "the data of the founded cluster is missing here",
-                "restore a snapshot, or run the action bootstrap-again",
-            )
+            blocked=Code.BOOTSTRAP_LOST.report("the data of the founded cluster is missing here")
         )
     waiting = Waiting("founding the cluster", WokenBy.TIMER, CLAIM_COMMIT_S)
     return Plan(steps=(FoundCluster(claim.token),), waiting=waiting)
@@ -93,11 +89,8 @@ def _found(facts: Facts, claim: Claim) -> Plan:
 
 def decide_adoption(facts: Facts) -> Plan:
     """Decide for a unit whose storage came with data while no cluster is known."""
-    if facts.claim is not None and facts.claim.unit == facts.unit:
+    if facts.record.claim is not None and facts.record.claim.unit == facts.unit:
         return Plan(
-            blocked=Code.FOREIGN_DATA.report(
-                "the storage holds the data of another cluster",
-                "run the action adopt-data, or attach empty storage",
-            )
+            blocked=Code.FOREIGN_DATA.report("the storage holds the data of another cluster")
         )
     return decide_founding(facts)

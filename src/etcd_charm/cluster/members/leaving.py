@@ -103,14 +103,14 @@ def must_take_part(facts: Facts) -> bool:
     """
     if not facts.is_dying or not facts.units_alive or facts.engine.has_left:
         return False
-    if facts.restore is not None:
-        if facts.restore.unit == facts.unit:
+    if facts.record.restore is not None:
+        if facts.record.restore.unit == facts.unit:
             return True
         return not facts.is_leader and facts.engine.data is DataState.OURS
-    if facts.rebuild is None:
+    if facts.record.rebuild is None:
         return False
-    if facts.rebuild.unit:
-        return facts.rebuild.unit == facts.unit
+    if facts.record.rebuild.unit:
+        return facts.record.rebuild.unit == facts.unit
     return facts.engine.data is DataState.OURS  # its log may be the most recent, or the only one
 
 
@@ -126,7 +126,9 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if must_take_part(facts):
         reason = "a restore or a rebuild under way needs this unit: Juju repeats the hook"
         return LeaveDecision(Farewell.TAKE_PART, reason=reason)
-    if facts.restore is not None or (facts.rebuild is not None and facts.rebuild.unit):
+    if facts.record.restore is not None or (
+        facts.record.rebuild is not None and facts.record.rebuild.unit
+    ):
         return LeaveDecision(Farewell.STOP, reason="a restore or a rebuild replaces the members")
     if facts.engine.data is DataState.FOREIGN:
         return LeaveDecision(Farewell.STOP, reason="its data is not this cluster's")
@@ -135,7 +137,7 @@ def decide_leave(facts: Facts) -> LeaveDecision:
     if facts.engine.data is DataState.UNMOUNTED and not has_quorum:
         reason = "the cluster has no quorum without its storage, which is not mounted: mount it"
         return LeaveDecision(Farewell.RETRY, reason=reason)
-    if facts.rebuild is not None:
+    if facts.record.rebuild is not None:
         return LeaveDecision(Farewell.STOP, reason="it has no log for the rebuild")
     may_be_ours = facts.engine.data in (DataState.OURS, DataState.UNKNOWN)
     has_run = may_be_ours and not facts.engine.is_homeless

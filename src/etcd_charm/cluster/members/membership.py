@@ -42,9 +42,7 @@ PROMOTE_SOON_S = 1
 """The promotion is the next change, so it needs the next hook."""
 UNREACHABLE_RETRY_S = 10
 """A cluster that does not answer is usually electing a leader; asking again is cheap."""
-LOCKED = Code.LOCKED_OUT.report(
-    "the data has auth on, and in plain http the charm cannot log in", "set the option tls to true"
-)
+LOCKED = Code.LOCKED_OUT.report("the data has auth on, and in plain http the charm cannot log in")
 
 
 def decide_join(facts: Facts) -> Plan:
@@ -52,9 +50,8 @@ def decide_join(facts: Facts) -> Plan:
     view = facts.view
     if view is None and _is_nobody_left(facts):
         return Plan(
-            blocked=Code.DATA_LOST.report(
-                "the data is missing here and no other member is known",
-                "restore a snapshot, or run the action bootstrap-again",
+            blocked=Code.BOOTSTRAP_LOST.report(
+                "the data is missing here and no other member is known"
             )
         )
     if view is None or not view.has_quorum:
@@ -280,7 +277,9 @@ def decide_for_others(facts: Facts, view: ClusterView) -> Plan:
     One actor: the Juju leader. One that leaves runs no hooks but its teardown, which may wait for
     the very unit that such a member keeps from joining. Then the others do it.
     """
-    if not facts.is_leader and (not facts.leader_shown or facts.leader_shown in facts.units_alive):
+    if not facts.is_leader and (
+        not facts.record.leader or facts.record.leader in facts.units_alive
+    ):
         return Plan()
     step, absent = decide_ghosts(facts, view)
     if step is not None:

@@ -8,7 +8,7 @@ from etcd_charm.cluster.facts import Facts, MemberView, number_of
 from etcd_charm.cluster.members.rollout import are_others_healthy
 
 
-def choose_heir(facts: Facts) -> MemberView | None:
+def choose_transferee(facts: Facts) -> MemberView | None:
     """Return the member that is to lead instead of this unit's, if any."""
     wanted, view, own = facts.settings.leader_zone, facts.view, facts.member
     if not wanted or facts.zone == wanted or view is None or own is None:

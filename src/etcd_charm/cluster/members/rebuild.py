@@ -55,7 +55,7 @@ GIVEN_UP = (
 
 def decide_rebuild(facts: Facts) -> Plan | None:
     """Return what this unit does for a rebuild under way, `None` if there is none."""
-    order = facts.rebuild
+    order = facts.record.rebuild
     if order is None:
         return None
     if facts.engine.rebuild_id != order.rebuild_id:
@@ -75,7 +75,7 @@ def decide_rebuild(facts: Facts) -> Plan | None:
 
 def describe_hold(facts: Facts) -> str:
     """Return why a stopped member must not start on its data; empty if it may."""
-    done = facts.rebuilt
+    done = facts.record.rebuilt
     if done is None or facts.member is not None or not _is_left_behind(facts):
         return ""
     if done.rebuild_id not in facts.engine.stopped_for:
@@ -88,7 +88,7 @@ def describe_hold(facts: Facts) -> str:
 
 def _is_left_behind(facts: Facts) -> bool:
     """Whether the last rebuild went on without this unit's data."""
-    done, engine = facts.rebuilt, facts.engine
+    done, engine = facts.record.rebuilt, facts.engine
     if done is None:
         return False
     is_from_before = engine.is_homeless and engine.outlived != done.rebuild_id
@@ -97,7 +97,7 @@ def _is_left_behind(facts: Facts) -> bool:
 
 def find_outlived(facts: Facts) -> str:
     """Return the rebuild that this unit's member is now known to have outlived, if that is news."""
-    done, view = facts.rebuilt, facts.view
+    done, view = facts.record.rebuilt, facts.view
     if done is None or view is None or not view.has_quorum or facts.member is None:
         return ""
     is_news = facts.engine.is_running and facts.engine.outlived != done.rebuild_id
@@ -106,7 +106,7 @@ def find_outlived(facts: Facts) -> str:
 
 def has_failed(facts: Facts) -> bool:
     """Whether the last rebuild could not start this member, which has had no quorum since."""
-    done, engine = facts.rebuilt, facts.engine
+    done, engine = facts.record.rebuilt, facts.engine
     if done is None or engine.rebuild_state is not RebuildState.FAILED:
         return False
     return engine.rebuild_id == done.rebuild_id != engine.outlived
@@ -128,7 +128,7 @@ def find_obstacle(facts: Facts) -> str:
 
 def describe_step(facts: Facts) -> str:
     """Return what this unit shows its peers: `a1b2 stopped 3 712`."""
-    order = facts.rebuild
+    order = facts.record.rebuild
     if order is None or facts.engine.rebuild_id != order.rebuild_id:
         return ""
     position = LogPosition() if facts.engine.data in WITHOUT_LOG else facts.engine.position
@@ -171,14 +171,14 @@ def _list_logs(
     The log of a learner that has not caught up with that rebuild is not one of those.
     """
     logs = {unit: end for unit, (_, end) in shown.items() if end != LogPosition()}
-    before = facts.rebuilt.term if facts.rebuilt else 0
+    before = facts.record.rebuilt.term if facts.record.rebuilt else 0
     present = {unit: end for unit, end in logs.items() if shown[unit][0] != LEFT_BEHIND}
     return present if any(end.term > before for end in present.values()) else logs
 
 
 def decide_outcome(facts: Facts) -> AppWrites:
     """Return how the Juju leader goes on with a rebuild."""
-    order = facts.rebuild
+    order = facts.record.rebuild
     if order is None or not facts.is_leader:
         return AppWrites()
     shown = list_shown(facts, order)

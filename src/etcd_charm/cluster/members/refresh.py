@@ -25,7 +25,7 @@ FROM_BUNDLE = "bundle-"
 
 def find_refresh(facts: Facts) -> Refresh:
     """Return the record of the build that is staged here; a blank one if the leader has none."""
-    build, record = facts.engine.upgrade.staged, facts.refresh
+    build, record = facts.engine.upgrade.staged, facts.record.refresh
     return record if record is not None and record.build == build else Refresh(build)
 
 
@@ -67,7 +67,7 @@ def decide_refresh(facts: Facts) -> Refresh | str | None:
         return None  # the refresh has not reached all units yet
     record, pending = find_refresh(facts), list_pending(facts)
     if not pending:
-        return "" if facts.refresh is not None and not _has_failure(shown) else None
+        return "" if facts.record.refresh is not None and not _has_failure(shown) else None
     if record.unit in pending or list_failures(facts) or is_paused(facts):
         return None
     if set(facts.internal_errors) - set(pending) and not record.skips_checks:
@@ -140,14 +140,12 @@ def _describe_failure(unit: UnitName, upgrade: Upgrade) -> Condition:
         f"{_name_change(upgrade)} to {upgrade.staged_version} failed on {unit} ({upgrade.failure})"
     )
     if not upgrade.is_pending:
-        return Code.UPGRADE_FAILED.report(
-            f"{text}, and the former engine refuses the data",
-            "upgrade to a corrected version, or restore a snapshot into a new application",
-        )
+        return Code.UPGRADE_IRREVERSIBLE.report(f"{text}, and the former engine refuses the data")
     rollback = describe_rollback(unit.partition("/")[0], upgrade)
     return Code.UPGRADE_FAILED.report(
         f"{text}, which stays on {upgrade.current_version}",
-        f"{_name_undoing(upgrade)} with {rollback}",
+        undo=_name_undoing(upgrade),
+        command=rollback,
     )
 
 
@@ -178,6 +176,8 @@ def list_app_conditions(facts: Facts) -> Iterator[Condition]:
     application = facts.unit.partition("/")[0]
     yield Code.UPGRADE_PAUSED.report(
         f"paused the {_name_change(former)} to {progress}",
-        f"check {find_refresh(facts).unit}, then juju run {application}/leader resume-refresh, or "
-        f"{_name_undoing(former)} with {describe_rollback(application, former)}",
+        unit=find_refresh(facts).unit,
+        application=application,
+        undo=_name_undoing(former),
+        command=describe_rollback(application, former),
     )

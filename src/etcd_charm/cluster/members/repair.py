@@ -114,14 +114,13 @@ def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
         return Plan(steps=(refresh.make_upgrade(facts),), waiting=waiting)
     if view is None and not facts.has_shown_members and not facts.silent_units:
         problem = f"{damage}, and no other member has a copy"
-        return Plan(blocked=Code.DATA_LOST.report(problem, "run the action restore"))
+        return Plan(blocked=Code.DATA_LOST.report(problem))
     if view is not None and sum(one.is_reachable for one in view.voters) > len(view.voters) // 2:
         reason = f"{damage}: waiting for a healthy majority"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, ELECTION_RETRY_S))
     return Plan(
-        blocked=Code.REPAIR_BLOCKED.report(
-            f"{damage}, and the members that answer are no majority",
-            "start the others; if they are lost or damaged, run rebuild-cluster or restore",
+        blocked=Code.REPAIR_NEEDS_MAJORITY.report(
+            f"{damage}, and the members that answer are no majority"
         )
     )
 
@@ -134,18 +133,16 @@ def _find_obstacle(
         for member_id, started_s in facts.engine.repairs.started_s
     )
     if earlier >= REPAIRS_MAX:
-        return Code.REPAIR_BLOCKED.report(
-            f"{damage}, after {earlier} repairs in a week",
-            f"replace the machine with juju remove-unit {facts.unit} and juju add-unit",
+        return Code.REPAIRED_TOO_OFTEN.report(
+            f"{damage}, after {earlier} repairs in a week", unit=facts.unit
         )
     # The leader's snapshot and the store that is built from it exist side by side for a moment.
     needed = 2 * max(one.db_size_bytes for one in view.members) + LOG_RESERVE_BYTES
     disk = facts.engine.disk
     if damage.cause is not Cause.EMPTY and disk.total_bytes and disk.free_bytes < needed:
-        return Code.REPAIR_BLOCKED.report(
+        return Code.REPAIR_NEEDS_SPACE.report(
             f"{damage}, and a new copy needs {needed >> 20} MiB of the data disk, which has "
-            f"{disk.free_bytes >> 20} MiB free",
-            "free space, or empty the data directory",
+            f"{disk.free_bytes >> 20} MiB free"
         )
     return None
 
@@ -162,7 +159,7 @@ def keep_turn(facts: Facts, plan: Plan) -> Plan:
     is_needed = plan.restart_wanted == REPAIR or (is_rejoining and holds_turn(facts))
     if not is_needed or plan.blocked or _is_locked_out(facts):
         return plan
-    return replace(plan, restart_wanted=REPAIR, turn_done=facts.turn_done)
+    return replace(plan, restart_wanted=REPAIR, turn_done=facts.shown.turn_done)
 
 
 def _is_locked_out(facts: Facts) -> bool:

@@ -72,18 +72,18 @@ REVISION_STEP = 1_000_000
 
 def find_seen_revision(facts: Facts) -> int:
     """Return the highest revision that is known, although members may be lost."""
-    return max(facts.recorded_revision, facts.view.revision if facts.view else 0)
+    return max(facts.record.revision, facts.view.revision if facts.view else 0)
 
 
 def decide_revision(facts: Facts) -> int | None:
     """Return the revision that the Juju leader records for a later restore, `None` to leave it."""
     seen = find_seen_revision(facts)
-    return seen if facts.is_leader and seen >= facts.recorded_revision + REVISION_STEP else None
+    return seen if facts.is_leader and seen >= facts.record.revision + REVISION_STEP else None
 
 
 def decide_restore(facts: Facts) -> Plan | None:
     """Return what this unit does for a restore under way, `None` if there is none."""
-    order = facts.restore
+    order = facts.record.restore
     if order is None:
         return None
     if order.unit == facts.unit:
@@ -107,9 +107,11 @@ def decide_lost(facts: Facts) -> Plan:
     token may stay. The snapshot may have brought users: that is recorded first.
     """
     waiting = Waiting("restoring: ending a restore that was cut short", WokenBy.TIMER, SWAP_S)
-    if facts.is_leader and facts.access != UNKNOWN:
-        return Plan(app=AppWrites(access=UNKNOWN), waiting=waiting, turn_done=facts.turn_done)
-    return Plan(steps=(EndLostRestore(),), waiting=waiting, turn_done=facts.turn_done)
+    if facts.is_leader and facts.record.access != UNKNOWN:
+        return Plan(
+            app=AppWrites(access=UNKNOWN), waiting=waiting, turn_done=facts.shown.turn_done
+        )
+    return Plan(steps=(EndLostRestore(),), waiting=waiting, turn_done=facts.shown.turn_done)
 
 
 def is_stop_due(facts: Facts) -> bool:
@@ -118,12 +120,12 @@ def is_stop_due(facts: Facts) -> bool:
     So is one that does not run, before its unit says so. Its machine would start it at the next boot,
     and several such members may be a majority of the cluster that was replaced.
     """
-    order = facts.restore
+    order = facts.record.restore
     if order is None or order.unit == facts.unit:
         return False
     if facts.engine.is_running:
         return _must_stop(facts, order)
-    return facts.restore_shown != f"{order.restore_id} {STOPPED}"
+    return facts.shown.restore_step != f"{order.restore_id} {STOPPED}"
 
 
 def _must_stop(facts: Facts, order: Restore) -> bool:
@@ -145,7 +147,7 @@ def _has_called(facts: Facts, order: Restore) -> bool:
     A unit that is silent afterwards was added since. It reads of the restore before it can join, so
     nobody waits, stopped, for its machine.
     """
-    return facts.restore_shown == f"{order.restore_id} {STOP}"
+    return facts.shown.restore_step == f"{order.restore_id} {STOP}"
 
 
 def _list_missing(facts: Facts, order: Restore) -> list[UnitName]:
@@ -186,7 +188,7 @@ def _decide_restorer(facts: Facts, order: Restore) -> Plan:
 
 def list_idle_steps(facts: Facts, why: str) -> tuple[GiveUpRestore, ...]:
     """Return how a restorer gives up that waits for the operator: the others would wait, stopped."""
-    order = facts.restore
+    order = facts.record.restore
     if order is None or order.unit != facts.unit:
         return ()
     if read_own_state(facts) is not RestoreState.READY:
@@ -203,11 +205,11 @@ def _give_up(order: Restore, reason: str) -> Plan:
 
 def read_own_state(facts: Facts) -> RestoreState:
     """Return how far this machine is with the restore under way; knowing nothing is failure."""
-    order = facts.restore
+    order = facts.record.restore
     if order is None or facts.engine.restore_id != order.restore_id:
         return RestoreState.FAILED
     state = facts.engine.restore_state
-    has_given_up = facts.restore_shown == f"{order.restore_id} {RestoreState.FAILED.value}"
+    has_given_up = facts.shown.restore_step == f"{order.restore_id} {RestoreState.FAILED.value}"
     if state is RestoreState.READY and has_given_up and not facts.engine.has_swapped:
         return RestoreState.FAILED  # its disk was full: only the databag remembers
     return state
@@ -222,7 +224,7 @@ def list_stopped(facts: Facts, order: Restore) -> frozenset[UnitName]:
 
 def describe_step(facts: Facts) -> str:
     """Return what this unit shows its peers about the restore under way."""
-    order = facts.restore
+    order = facts.record.restore
     if order is None:
         return ""
     if order.unit == facts.unit:
@@ -258,7 +260,7 @@ def cancel(facts: Facts, order: Restore) -> Restore | None:
 
 def decide_outcome(facts: Facts) -> AppWrites:
     """Return how the Juju leader ends a restore, if it is over."""
-    order = facts.restore
+    order = facts.record.restore
     if order is None or not facts.is_leader:
         return AppWrites()
     if order.unit not in facts.units_known:

@@ -44,7 +44,7 @@ def decide_restart(facts: Facts) -> RestartDecision:
     # No other unit's databag brings back a lone member, which may have to announce a new address or to
     # change users after its restart. A new engine changes what is wanted.
     follow_up = Waiting("restarted with new settings", WokenBy.TIMER, TURN_COMMIT_S)
-    if is_about_to_follow(facts) and facts.access != UNKNOWN:
+    if is_about_to_follow(facts) and facts.record.access != UNKNOWN:
         who = WokenBy.TIMER if facts.is_leader else WokenBy.PEER
         waiting = Waiting("letting in no limited users before it follows", who, TURN_COMMIT_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
@@ -209,15 +209,15 @@ def _is_healthy(member: MemberView) -> bool:
 
 def holds_turn(facts: Facts) -> bool:
     """Whether this unit has a turn that it has not given back."""
-    turn = facts.turn
-    return turn is not None and turn.unit == facts.unit and turn.number > facts.turn_done
+    turn = facts.record.turn
+    return turn is not None and turn.unit == facts.unit and turn.number > facts.shown.turn_done
 
 
 def decide_return(facts: Facts, decision: RestartDecision) -> int:
     """Return the number of the turn that this unit gives back with this hook, or its last one."""
-    if facts.turn is not None and holds_turn(facts) and not decision.wanted:
-        return facts.turn.number
-    return facts.turn_done
+    if facts.record.turn is not None and holds_turn(facts) and not decision.wanted:
+        return facts.record.turn.number
+    return facts.shown.turn_done
 
 
 def decide_turn(facts: Facts, own_wish: str) -> Turn | None:
@@ -229,22 +229,22 @@ def decide_turn(facts: Facts, own_wish: str) -> Turn | None:
         wishing |= {facts.unit}
     if not wishing:
         return None
-    number = facts.turn.number + 1 if facts.turn else 1
+    number = facts.record.turn.number + 1 if facts.record.turn else 1
     return Turn(min(wishing, key=number_of), number)
 
 
 def waits_for_leaver(facts: Facts) -> bool:
     """Whether the holder of the turn is on its way out: no event announces that it is gone."""
-    turn = facts.turn
+    turn = facts.record.turn
     is_held = facts.is_leader and turn is not None and _is_turn_in_use(facts)
     return is_held and turn is not None and turn.unit not in facts.units_alive
 
 
 def _is_turn_in_use(facts: Facts) -> bool:
-    turn = facts.turn
+    turn = facts.record.turn
     if turn is None or turn.unit not in facts.units_known:
         return False
     if turn.unit == facts.unit:
-        return turn.number > facts.turn_done
+        return turn.number > facts.shown.turn_done
     done = {peer.unit: peer.turn_done for peer in facts.peers}
     return turn.number > done.get(turn.unit, 0)

@@ -68,4 +68,4 @@ def hold_misfit(facts: Facts, plan: Plan) -> Plan:
     misfit = find_misfit(view.version, engine.etcd_version, facts.unit.partition("/")[0])
     if not misfit:
         return plan
-    return replace(plan, steps=(), waiting=None, blocked=Code.ENGINE_UNUSABLE.report(misfit))
+    return replace(plan, steps=(), waiting=None, blocked=Code.ENGINE_MISMATCH.report(misfit))

@@ -10,11 +10,11 @@ import ops
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import TERMS
 from etcd_charm.cluster.settings import load_settings
-from etcd_charm.reconcile.actions.context import ActionRefused, read_revision, read_text
+from etcd_charm.reconcile.actions.context import ActionRefused
 from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
 from etcd_charm.reconcile.relations.branches import read_present
 from etcd_charm.workload.backups.room import open_sparing
-from etcd_charm.workload.engines.interface import Workload
+from etcd_charm.workload.interfaces import Workload
 from kvbackup.errors import BackupError
 from kvbackup.progress import Meter
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
@@ -24,7 +24,6 @@ from kvbackup.repository.ranges import describe_ranges
 from kvbackup.repository.repository import Repository, find_repository
 from kvbackup.repository.restoring import Restorer
 from kvbackup.repository.retention import Retention
-from kvclient.archive.times import parse_time
 
 PROGRESS_S: Final = 10.0
 """Between two lines of progress. Each one is a call to the controller."""
@@ -66,7 +65,7 @@ class Past:
         bucket = read_bucket(self._charm.model)
         if bucket is None:
             return None
-        storage = self._workload.open_store(bucket)
+        storage = self._workload.archive.open_store(bucket)
         folder = find_repository(storage, snapshot_id) or choose_folder(self._charm)
         key = read_snapshot_key(self._charm) if reads_key else ""
         return Repository(storage, folder, key, TERMS, Meter(self._say, PROGRESS_S))
@@ -104,7 +103,7 @@ class Past:
             NeedsOperator: there is no room.
         """
         restorer = self._open_restorer(point.snapshot_id if point else "")
-        with self._workload.open_scratch_folder() as folder:
+        with self._workload.snapshots.open_scratch_folder() as folder:
             source, changes = folder / "snapshot.tar.gz", folder / "changes"
             restorer.fetch_snapshot(chosen.base.snapshot_id, source)
             if point is None:
@@ -114,7 +113,9 @@ class Past:
             try:
                 revision = restorer.fetch_until(chosen, point, changes)
                 until = f"--to-revision={revision}"
-                later, is_unchecked = self._workload.replay_changes(source, changes, [until])
+                later, is_unchecked = self._workload.archive.replay_changes(
+                    source, changes, [until]
+                )
             except (BackupError, NeedsOperator) as error:
                 reason = str(error).replace(f"{changes}/", "").replace(str(changes), "the archive")
                 advice = _list_advice(chosen, point, self._read_present(point))
@@ -130,19 +131,3 @@ def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator
         yield KEEP_TIME + (f" and id={chosen.base.snapshot_id}" if needs_id else "")
     if present.is_after(chosen.history):
         yield BEFORE_RESTORE
-
-
-def read_point(event: ops.ActionEvent) -> Point:
-    """Return the parameters `time`, `revision` and `id`.
-
-    Raises:
-        ActionRefused: they mean nothing.
-    """
-    text, revision = read_text(event, "time"), read_revision(event)
-    try:
-        second = parse_time(text) if text else 0
-    except ValueError as error:
-        raise ActionRefused(f"time: {error}") from error
-    if text and second <= 0:
-        raise ActionRefused(f"time: {text!r} is before any snapshot")
-    return Point(second, revision, read_text(event, "id"))

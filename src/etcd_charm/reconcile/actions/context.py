@@ -1,4 +1,4 @@
-"""Shared base of all actions."""
+"""What the handlers of actions share."""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -12,14 +12,12 @@ from etcd_charm.cluster.facts import ClusterView, Facts, MemberView, name_member
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import Reconciler
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation
-from etcd_charm.workload.engines.interface import Fingerprint, Maintenance, Workload
+from etcd_charm.workload.engines.interface import Fingerprint
+from etcd_charm.workload.interfaces import Maintenance, Workload
 from etcdwire.data_classes import frozen
 
 HOME = Path("/home/ubuntu")
 _SIZE_STEP = 1024
-EXACT_MAX = 2**53
-"""Juju passes numbers as floating point, which is exact up to here."""
-REVISION_MAX = 2**63 - 1
 RESULT_BYTES_MAX = 100_000
 COMMAND_COLUMNS = 75
 """Juju prints `  cmd: ` in front, and folds at the last blank if that is beyond column 80."""
@@ -31,7 +29,7 @@ class ActionRefused(Exception):  # noqa: N818 - the action's own word
 
 @frozen
 class ActionContext:
-    """Where the actions of one hook are worked on."""
+    """What a handler works with."""
 
     charm: ops.CharmBase
     reconciler: Reconciler
@@ -46,7 +44,7 @@ class ActionContext:
     def probe(self) -> tuple[JujuFacts, Facts]:
         """Look at Juju and the cluster, and send each member requests that change nothing."""
         juju, facts = self.observe()
-        errors = self.workload.probe_members(facts.view) if facts.view else {}
+        errors = self.workload.api.find_internal_errors(facts.view) if facts.view else {}
         peers = tuple(
             replace(peer, internal_error=errors.get(name_member(peer.unit), ""))
             for peer in facts.peers
@@ -136,56 +134,6 @@ def find_member(view: ClusterView, text: str) -> MemberView:
     raise ActionRefused(f"there is no member {text!r}: {names}")
 
 
-def read_text(event: ops.ActionEvent, name: str, default: str = "") -> str:
-    """Return a parameter that is a text, also if it consists of digits.
-
-    `juju run` reads parameters as YAML, and sends `cn=123` as a number. An empty text is a variable
-    that was not set: nobody means the default by it.
-
-    Raises:
-        ActionRefused: it is empty, has a null character, or has lost digits as a number.
-    """
-    if name not in event.params:
-        return default
-    value = event.params[name]
-    if isinstance(value, float) or (isinstance(value, int) and abs(value) > EXACT_MAX):
-        typed = f"""{name}='"…"'"""
-        raise ActionRefused(
-            f"Juju took {name} for the number {value}: type it in both quotes, {typed}"
-        )
-    text = "" if value is None else str(value).strip()
-    if not text:
-        raise ActionRefused(f"{name} is empty: give it a value, or leave it out")
-    if "\0" in text:
-        raise ActionRefused(f"{name} has a null character: {text!r}")
-    return text
-
-
-def read_number(event: ops.ActionEvent, name: str, default: int, low: int, high: int) -> int:
-    """Return a parameter that is a whole number; 0 is a number, and not a missing one.
-
-    Raises:
-        ActionRefused: it is out of bounds.
-    """
-    if name not in event.params:
-        return default
-    value = event.params[name]
-    if isinstance(value, bool) or not isinstance(value, int | float) or value != int(value):
-        raise ActionRefused(f"{name} is a whole number, not {value!r}")
-    if not low <= value <= high:
-        raise ActionRefused(f"{name} is between {low} and {high}, not {value}")
-    return int(value)
-
-
-def read_revision(event: ops.ActionEvent) -> int:
-    """Return the revision that is asked for, 0 if none is.
-
-    Raises:
-        ActionRefused: there is no such revision.
-    """
-    return read_number(event, "revision", 0, 1, REVISION_MAX)
-
-
 def limit_lines(lines: Sequence[str]) -> str:
     """Return lines as one result; those at the end are counted if there are too many.
 
@@ -197,6 +145,12 @@ def limit_lines(lines: Sequence[str]) -> str:
         kept += 1
     left = len(lines) - kept
     return "\n".join([*lines[:kept], *([f"… and {left} more"] if left else [])])
+
+
+def add_warnings(event: ops.ActionEvent, *warnings: str) -> None:
+    """Set the result `warning` to those that are not empty."""
+    if any(warnings):
+        event.set_results({"warning": "\n".join(filter(None, warnings))})
 
 
 def say_copy(unit: str, path: Path) -> dict[str, str]:
@@ -245,29 +199,6 @@ def hash_at(members: Maintenance, url: str, revision: int) -> Fingerprint:
         return replace(members.hash_data(url, revision), revision=revision)
     except Retry:
         return members.hash_data(url, 0)
-
-
-def read_target(event: ops.ActionEvent, default: Path) -> Path:
-    """Return the folder that the operator names.
-
-    Raises:
-        ActionRefused: it is empty, or not absolute.
-    """
-    return read_path(event, "target") or default
-
-
-def read_path(event: ops.ActionEvent, name: str) -> Path | None:
-    """Return a path that the operator may name.
-
-    Raises:
-        ActionRefused: it is empty, or not absolute.
-    """
-    if name not in event.params:
-        return None
-    text = read_text(event, name)
-    if not Path(text).is_absolute():
-        raise ActionRefused(f"{name} must be an absolute path, not {text!r}")
-    return Path(text)
 
 
 def format_size(size_bytes: int) -> str:

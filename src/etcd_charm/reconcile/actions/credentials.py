@@ -4,7 +4,8 @@ import io
 import re
 import secrets
 import tarfile
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 import ops
@@ -27,9 +28,12 @@ from etcd_charm.reconcile.actions.context import (
     demand_view,
     limit_lines,
     list_urls,
-    read_number,
-    read_text,
     say_copy,
+)
+from etcd_charm.reconcile.actions.params import (
+    Params,
+    number_field,
+    text_field,
 )
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations import bags, credentials
@@ -84,218 +88,226 @@ ROLES_UNKNOWN = (
 )
 
 
-class CredentialActions:
-    """Actions that hand out and take back credentials."""
+@dataclass
+class IssueParams(Params):
+    cn: str = text_field(OPERATOR)
+    role: str = text_field(ALL_KEYS)
+    validity_days: int = number_field(LEAF_DAYS, 1, AUTHORITY_DAYS)
 
-    def __init__(self, context: ActionContext) -> None:
-        self.context = context
 
-    def list_work(self) -> dict[str, Callable[[ops.ActionEvent], None]]:
-        """Return the actions by name."""
-        return {
-            "generate-client-certificates": self._make_credentials,
-            "package-client-credentials": self._make_credentials,
-            "revoke-client-certificate": self._revoke,
-            "list-certificates": self._list_certificates,
-            "rotate-certificates": self._renew,
-            "rotate-ca": self._rotate,
+@dataclass
+class RevokeParams(Params):
+    cn: str = text_field()
+    serial: str = text_field()
+
+
+@dataclass
+class RotateParams(Params):
+    plane: str = text_field()
+    drop_old: bool = False
+    force: bool = False
+
+
+def issue_client_certificate(context: ActionContext, event: ops.ActionEvent) -> None:
+    juju, facts = context.observe()
+    wanted = juju.describe_wanted()
+    # Nobody reads a leaver's databag, so nobody could revoke what it issues.
+    if juju.is_dying and not juju.is_leader:
+        raise ActionRefused("this unit is leaving: run this on another one")
+    if facts.record.restore is not None or facts.record.rebuild is not None:
+        work = "restore" if facts.record.restore is not None else "rebuild"
+        raise ActionRefused(f"a {work} is under way: run this again when the cluster is healthy")
+    if wanted is None or facts.view is None:
+        raise ActionRefused("no member answers: run this again when the cluster is healthy")
+    demand_filled(facts)
+    params = event.load_params(IssueParams)
+    name, role = params.cn, params.role
+    _check_name(name, {grant.user for grant in juju.grants})
+    leaf = credentials.issue_for_user(wanted.authorities.client, name, params.validity_days)
+    issued = credentials.describe_issued(leaf.certificate)
+    if credentials.precedes_revocation(issued, juju.revoking):
+        raise ActionRefused(BEING_REVOKED.format(name=name))
+    # Else the user is made once auth is on. A role of the operator's has to be there before.
+    is_checked = role not in (ALL_KEYS, ROOT) and facts.view.standby is None
+    if is_on(facts.record.access) or is_checked or name in _list_users(context, facts):
+        context.workload.maintenance.set_role(list_urls(demand_view(facts)), name, role)
+    elif facts.view.standby is not None and juju.settings.has_auth:
+        event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
+    _remember(context, leaf.certificate, role)
+    urls, public = list_client_urls(facts.view), list_public_urls(facts)
+    files = _list_files(
+        leaf,
+        wanted.server_bundle,
+        application=context.charm.app.name,
+        endpoints=",".join(urls),
+        outside=OUTSIDE.format(",".join(public)) if public != urls else "",
+        name=name,
+        role=role,
+    )
+    path = HOME / ARCHIVE
+    context.workload.host.write_private(path, lambda target: _pack(target, files))
+    unit = context.charm.unit.name
+    event.set_results(
+        {
+            "path": str(path),
+            "cn": name,
+            "serial": issued.serial,
+            "copy": say_copy(unit, path),
         }
+    )
+    if role not in (ALL_KEYS, ROOT) and not juju.settings.has_auth:
+        option = "auth-enabled" if juju.settings.tls else "tls"
+        event.set_results({"warning": UNLIMITED.format(role=role, option=option)})
+    if context.charm.unit.is_leader():
+        context.reconcile()  # the user is recorded now: later, all units would run again
 
-    def _make_credentials(self, event: ops.ActionEvent) -> None:
-        juju, facts = self.context.observe()
-        wanted = juju.describe_wanted()
-        # Nobody reads a leaver's databag, so nobody could revoke what it issues.
-        if juju.is_dying and not juju.is_leader:
-            raise ActionRefused("this unit is leaving: run this on another one")
-        if facts.restore is not None or facts.rebuild is not None:
-            work = "restore" if facts.restore is not None else "rebuild"
-            raise ActionRefused(
-                f"a {work} is under way: run this again when the cluster is healthy"
-            )
-        if wanted is None or facts.view is None:
-            raise ActionRefused("no member answers: run this again when the cluster is healthy")
-        demand_filled(facts)
-        name, role = self._read_user(event, {grant.user for grant in juju.grants})
-        days = read_number(event, "validity-days", LEAF_DAYS, 1, AUTHORITY_DAYS)
-        leaf = credentials.issue_for_user(wanted.authorities.client, name, days)
-        issued = credentials.describe_issued(leaf.certificate)
-        if credentials.precedes_revocation(issued, juju.revoking):
-            raise ActionRefused(BEING_REVOKED.format(name=name))
-        # Else the user is made once auth is on. A role of the operator's has to be there before.
-        is_checked = role not in (ALL_KEYS, ROOT) and facts.view.standby is None
-        if is_on(facts.access) or is_checked or name in self._list_users(facts):
-            self.context.workload.maintenance.set_role(list_urls(demand_view(facts)), name, role)
-        elif facts.view.standby is not None and juju.settings.has_auth:
-            event.set_results({"warning": NO_USER_YET.format(name=name, role=role)})
-        self._remember(leaf.certificate, role)
-        urls, public = list_client_urls(facts.view), list_public_urls(facts)
-        files = _list_files(
-            leaf,
-            wanted.server_bundle,
-            application=self.context.charm.app.name,
-            endpoints=",".join(urls),
-            outside=OUTSIDE.format(",".join(public)) if public != urls else "",
-            name=name,
-            role=role,
+
+def _check_name(name: str, granted: Collection[str]) -> None:
+    if not _NAME.fullmatch(name) or is_reserved(name) or name in granted:
+        raise ActionRefused(
+            f"cn {name!r} cannot be had: letters, digits, dots, dashes and underscores, and "
+            "not root, db-…, proxy-… or a related application's"
         )
-        path = HOME / ARCHIVE
-        self.context.workload.write_private(path, lambda target: _pack(target, files))
-        unit = self.context.charm.unit.name
-        event.set_results(
-            {
-                "path": str(path),
-                "cn": name,
-                "serial": issued.serial,
-                "copy": say_copy(unit, path),
-            }
+
+
+def _remember(context: ActionContext, certificate: str, role: str) -> None:
+    """Record a certificate before anybody has it: on the machine too, for a hook to find.
+
+    Juju drops what an action has recorded if that is cancelled or loses power.
+    """
+    charm, workload = context.charm, context.workload
+    relation = find_peer_relation(charm.model)
+    if relation is None:
+        raise ActionRefused("there is no peer relation yet")
+    lost = credentials.list_unrecorded(charm, relation, workload.store.load().issued)
+    new = credentials.add_issued(lost, [credentials.describe_issued(certificate, role)])
+    workload.store.change(issued=bags.encode_issued(new))
+    context.reconciler.wake("a certificate was issued")
+    credentials.record_issued(charm, relation, new)
+
+
+def revoke_certificate(context: ActionContext, event: ops.ActionEvent) -> None:
+    juju, facts = context.observe()
+    bag = context.lead(juju)
+    params = event.load_params(RevokeParams)
+    name, serial = params.cn, _read_serial(params.serial)
+    if name in juju.consumers or name in {grant.user for grant in juju.grants}:
+        raise ActionRefused(f"{name} is a related application: remove the relation")
+    fitting = [e for e in juju.issued if name in ("", e.cn) and serial in ("", e.serial)]
+    chosen = fitting if name or serial else []
+    if not chosen and name and not serial and _is_user(context, facts, name):
+        credentials.revoke_user(bag, name)
+        context.carry_out()
+        text = (
+            f"no certificate of {name} is known yet: one that another unit issued a moment ago is "
+            f"revoked as soon as it is known. See list-certificates in {REVOKING_S} s"
         )
-        if role not in (ALL_KEYS, ROOT) and not juju.settings.has_auth:
-            option = "auth-enabled" if juju.settings.tls else "tls"
-            event.set_results({"warning": UNLIMITED.format(role=role, option=option)})
-        if self.context.charm.unit.is_leader():
-            self.context.reconcile()  # the user is recorded now: later, all units would run again
-
-    @staticmethod
-    def _read_user(event: ops.ActionEvent, granted: Collection[str]) -> tuple[str, str]:
-        name = read_text(event, "cn", OPERATOR)
-        role = read_text(event, "role", ALL_KEYS)
-        if not _NAME.fullmatch(name) or is_reserved(name) or name in granted:
-            raise ActionRefused(
-                f"cn {name!r} cannot be had: letters, digits, dots, dashes and underscores, and "
-                "not root, db-…, proxy-… or a related application's"
-            )
-        return name, role
-
-    def _remember(self, certificate: str, role: str) -> None:
-        """Record a certificate before anybody has it: on the machine too, for a hook to find.
-
-        Juju drops what an action has recorded if that is cancelled or loses power.
-        """
-        charm, workload = self.context.charm, self.context.workload
-        relation = find_peer_relation(charm.model)
-        if relation is None:
-            raise ActionRefused("there is no peer relation yet")
-        lost = credentials.list_unrecorded(charm, relation, workload.load_issued())
-        new = credentials.add_issued(lost, [credentials.describe_issued(certificate, role)])
-        workload.save_issued(bags.encode_issued(new))
-        self.context.reconciler.wake("a certificate was issued")
-        credentials.record_issued(charm, relation, new)
-
-    def _revoke(self, event: ops.ActionEvent) -> None:
-        juju, facts = self.context.observe()
-        bag = self.context.lead(juju)
-        name = read_text(event, "cn")
-        serial = _read_serial(read_text(event, "serial"))
-        if name in juju.consumers or name in {grant.user for grant in juju.grants}:
-            raise ActionRefused(f"{name} is a related application: remove the relation")
-        fitting = [e for e in juju.issued if name in ("", e.cn) and serial in ("", e.serial)]
-        chosen = fitting if name or serial else []
-        if not chosen and name and not serial and self._is_user(facts, name):
-            credentials.revoke_user(bag, name)
-            self.context.carry_out()
-            text = (
-                f"no certificate of {name} is known yet: one that another unit issued a moment ago is "
-                f"revoked as soon as it is known. See list-certificates in {REVOKING_S} s"
-            )
-            event.set_results({"output": text, "count": "0"})
-            _warn_of_stale_members(event, facts)
-            return
-        if not chosen:
-            known = ", ".join(f"{e.cn} ({e.serial})" for e in juju.issued) or "none"
-            asked = (
-                f"{serial} of {name}" if name and serial else f"of {name or serial or 'no name'}"
-            )
-            raise ActionRefused(
-                f"nothing is revoked: no certificate {asked} is known. Known "
-                f"are: {known}. If another unit has just issued it, try again in a few minutes"
-            )
-        ended = credentials.list_ended(bag, bags.ISSUED)  # or the clock is ahead
-        revoked = (*juju.revoked, *chosen, *(e for e in ended if e.cn == name and not serial))
-        bag[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, revoked)
-        if not serial and len(juju.units) > 1:
-            credentials.revoke_user(bag, name)
-        self.context.carry_out()
-        names = ", ".join(f"{entry.cn} ({entry.serial})" for entry in chosen)
-        event.set_results({"output": f"revoked: {names}", "count": str(len(chosen))})
+        event.set_results({"output": text, "count": "0"})
         _warn_of_stale_members(event, facts)
-
-    def _is_user(self, facts: Facts, name: str) -> bool:
-        """Whether the cluster has a user of that name, whose certificate may be on its way here."""
-        return is_on(facts.access) and not is_reserved(name) and name in self._list_users(facts)
-
-    def _list_users(self, facts: Facts) -> Sequence[str]:
-        """Return the cluster's users, also those that wait for auth to be switched on again."""
-        return self.context.workload.maintenance.list_users(list_urls(demand_view(facts)))
-
-    def _list_certificates(self, event: ops.ActionEvent) -> None:
-        juju, facts = self.context.observe()
-        roles: Mapping[str, Sequence[str]] | None = None
-        if juju.issued and juju.settings.has_auth:
-            try:
-                roles = self.context.read_roles(facts)
-            except Retry as obstacle:
-                event.set_results({"warning": ROLES_UNKNOWN.format(obstacle)})
-        lines = []
-        for entry in juju.issued:
-            role = entry.role or ALL_KEYS
-            present = [role] if roles is None else roles.get(entry.cn, ())
-            described = describe_roles(role, present)
-            lines.append(f"{entry.cn} {entry.serial} until {entry.ends} {described}")
-        lines += [f"{name} (related application)" for name in juju.consumers]
-        lines += [
-            f"{grant.user} (related application, keys below {grant.prefix})"
-            for grant in juju.grants
-        ]
-        lines += [f"{e.cn} {e.serial} revoked" for e in juju.revoked]
-        left = [(end_s - facts.now_s) // DAY_S for end_s in facts.user_ends_s.values()]
-        own = facts.engine.expires_in_days
-        days = min(left if own is None else [*left, own], default=None)
-        event.set_results({"output": limit_lines(lines), "expires-in-days": str(days)})
-
-    def _renew(self, event: ops.ActionEvent) -> None:
-        if self.context.reconciler.read_juju().is_dying:
-            raise ActionRefused("this unit is leaving: it keeps its certificates until it is gone")
-        self.context.workload.renew_certificates()
-        self.context.carry_out()
-        event.set_results({"output": self.context.reconciler.describe().message})
-        related = self.context.reconciler.read_juju().related_server
-        if related is not None and related.key:
-            event.set_results({"warning": NOT_RENEWED})
-
-    def _rotate(self, event: ops.ActionEvent) -> None:
-        juju, facts = self.context.observe()
-        bag = self.context.lead(juju)
-        plane = str(event.params["plane"])
-        if plane not in PLANES:
-            raise ActionRefused(f"plane is one of {', '.join(PLANES)}, not {plane!r}")
-        if juju.authorities is None:
-            raise ActionRefused("there are no authorities yet")
-        if juju.rotation is not None:
-            raise ActionRefused(
-                f"another rotation is under way: {describe_progress(facts)}. It takes "
-                f"{estimate_duration(facts)}, longer while members restart for other changes, and "
-                "juju status shows when it has ended"
-            )
-        if event.params.get("drop-old"):
-            if not credentials.drop_former(self.context.charm.model, bag, plane):
-                raise ActionRefused(f"the {plane} plane trusts one authority only")
-            bag[bags.NONCE] = secrets.token_hex(4)
-            self.context.carry_out()
-            text = DROPPED_AT_RESTART if juju.settings.engine == "etcd" else DROPPED
-            event.set_results({"output": text.format(plane=plane)})
-            _warn_of_stale_members(event, facts)
-            return
-        if plane == "server":
-            _check_old_trust(event, juju, bag)
-        rotation = Rotation(secrets.token_hex(4), plane, PHASES[0])
-        credentials.begin_rotation(self.context.charm.app, self.context.charm.model, bag, rotation)
-        self.context.reconciler.wake("rotating an authority")
-        event.set_results(
-            {
-                "rotation": {"id": rotation.rotation_id, "plane": plane, "state": "started"},
-                "message": f"it takes {estimate_duration(facts)}: see juju status",
-            }
+        return
+    if not chosen:
+        known = ", ".join(f"{e.cn} ({e.serial})" for e in juju.issued) or "none"
+        asked = f"{serial} of {name}" if name and serial else f"of {name or serial or 'no name'}"
+        raise ActionRefused(
+            f"nothing is revoked: no certificate {asked} is known. Known "
+            f"are: {known}. If another unit has just issued it, try again in a few minutes"
         )
+    ended = credentials.list_ended(bag, bags.ISSUED)  # or the clock is ahead
+    revoked = (*juju.revoked, *chosen, *(e for e in ended if e.cn == name and not serial))
+    bag[bags.REVOKED] = credentials.encode_with_ended(bag, bags.REVOKED, revoked)
+    if not serial and len(juju.units) > 1:
+        credentials.revoke_user(bag, name)
+    context.carry_out()
+    names = ", ".join(f"{entry.cn} ({entry.serial})" for entry in chosen)
+    event.set_results({"output": f"revoked: {names}", "count": str(len(chosen))})
+    _warn_of_stale_members(event, facts)
+
+
+def _is_user(context: ActionContext, facts: Facts, name: str) -> bool:
+    """Whether the cluster has a user of that name, whose certificate may be on its way here."""
+    return (
+        is_on(facts.record.access)
+        and not is_reserved(name)
+        and name in _list_users(context, facts)
+    )
+
+
+def _list_users(context: ActionContext, facts: Facts) -> Sequence[str]:
+    """Return the cluster's users, also those that wait for auth to be switched on again."""
+    return context.workload.maintenance.list_users(list_urls(demand_view(facts)))
+
+
+def list_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
+    juju, facts = context.observe()
+    roles: Mapping[str, Sequence[str]] | None = None
+    if juju.issued and juju.settings.has_auth:
+        try:
+            roles = context.read_roles(facts)
+        except Retry as obstacle:
+            event.set_results({"warning": ROLES_UNKNOWN.format(obstacle)})
+    lines = []
+    for entry in juju.issued:
+        role = entry.role or ALL_KEYS
+        present = [role] if roles is None else roles.get(entry.cn, ())
+        described = describe_roles(role, present)
+        lines.append(f"{entry.cn} {entry.serial} until {entry.ends} {described}")
+    lines += [f"{name} (related application)" for name in juju.consumers]
+    lines += [
+        f"{grant.user} (related application, keys below {grant.prefix})" for grant in juju.grants
+    ]
+    lines += [f"{e.cn} {e.serial} revoked" for e in juju.revoked]
+    left = [(end_s - facts.now_s) // DAY_S for end_s in facts.clients.user_ends_s.values()]
+    own = facts.engine.expires_in_days
+    days = min(left if own is None else [*left, own], default=None)
+    event.set_results({"output": limit_lines(lines), "expires-in-days": str(days)})
+
+
+def rotate_certificates(context: ActionContext, event: ops.ActionEvent) -> None:
+    if context.reconciler.read_juju().is_dying:
+        raise ActionRefused("this unit is leaving: it keeps its certificates until it is gone")
+    context.workload.store.change(renews=True)
+    context.carry_out()
+    event.set_results({"output": context.reconciler.describe().message})
+    related = context.reconciler.read_juju().related_server
+    if related is not None and related.key:
+        event.set_results({"warning": NOT_RENEWED})
+
+
+def rotate_ca(context: ActionContext, event: ops.ActionEvent) -> None:
+    juju, facts = context.observe()
+    bag = context.lead(juju)
+    params = event.load_params(RotateParams)
+    plane = params.plane
+    if plane not in PLANES:
+        raise ActionRefused(f"plane is one of {', '.join(PLANES)}, not {plane!r}")
+    if juju.authorities is None:
+        raise ActionRefused("there are no authorities yet")
+    if juju.record.rotation is not None:
+        raise ActionRefused(
+            f"another rotation is under way: {describe_progress(facts)}. It takes "
+            f"{estimate_duration(facts)}, longer while members restart for other changes, and "
+            "juju status shows when it has ended"
+        )
+    if params.drop_old:
+        if not credentials.drop_former(context.charm.model, bag, plane):
+            raise ActionRefused(f"the {plane} plane trusts one authority only")
+        bag[bags.NONCE] = secrets.token_hex(4)
+        context.carry_out()
+        text = DROPPED_AT_RESTART if juju.settings.engine == "etcd" else DROPPED
+        event.set_results({"output": text.format(plane=plane)})
+        _warn_of_stale_members(event, facts)
+        return
+    if plane == "server":
+        _check_old_trust(event, juju, bag)
+    rotation = Rotation(secrets.token_hex(4), plane, PHASES[0])
+    credentials.begin_rotation(context.charm.app, context.charm.model, bag, rotation)
+    context.reconciler.wake("rotating an authority")
+    event.set_results(
+        {
+            "rotation": {"id": rotation.rotation_id, "plane": plane, "state": "started"},
+            "message": f"it takes {estimate_duration(facts)}: see juju status",
+        }
+    )
 
 
 def _check_old_trust(
@@ -312,7 +324,7 @@ def _check_old_trust(
         record = bag.get(bags.BEFORE_SERVER_ROTATION)  # an earlier charm kept none
         renewed = {e.cn for e in issued if record is not None and e.serial not in record.split()}
         stale = sorted({entry.cn for entry in issued} - renewed)
-        if stale and event.params.get("force") is not True:
+        if stale and not event.load_params(RotateParams).force:
             raise ActionRefused(WOULD_CUT_OFF.format(users=", ".join(stale)))
     bag[bags.BEFORE_SERVER_ROTATION] = " ".join(entry.serial for entry in issued) or "none"
     event.set_results({"warning": CUTS_OFF if is_repeat else CUTS_OFF_NEXT})

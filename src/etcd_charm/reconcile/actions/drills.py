@@ -32,95 +32,94 @@ from kvclient.archive.chain import find_end
 logger = logging.getLogger(__name__)
 
 
-class DrillActions:
-    """The weekly drill, and the action that runs one at once."""
+def run_if_due(context: ActionContext) -> None:
+    juju, facts = context.observe()
+    if is_drill_due(look_at_bucket(context.charm, context.workload.archive, facts)):
+        _run(context, juju, facts, logger.info)
 
-    def __init__(self, context: ActionContext) -> None:
-        self.context = context
 
-    def list_work(self) -> dict[str, Callable[[ops.ActionEvent], None]]:
-        return {"restore-drill": self._run_now}
+def run_drill(context: ActionContext, event: ops.ActionEvent) -> None:
+    juju, facts = context.observe()
+    context.lead(juju)
+    if find_relation(context.charm.model) is None:
+        raise ActionRefused("a drill restores from a bucket: relate s3-parameters first")
+    if facts.record.restore is not None or facts.record.rebuild is not None:
+        raise ActionRefused("a restore or a rebuild is under way")
+    demand_filled(facts)
+    outcome = _run(context, juju, facts, event.log)
+    event.set_results({"result": outcome.result.value, "output": outcome.detail})
+    if outcome.result is not DrillResult.PASSED:
+        raise ActionRefused(outcome.detail)
+    event.set_results({"restore-seconds": str(outcome.restore_s)})
 
-    def run_if_due(self) -> None:
-        juju, facts = self.context.observe()
-        if is_drill_due(look_at_bucket(self.context.charm, self.context.workload, facts)):
-            self._run(juju, facts, logger.info)
 
-    def _run_now(self, event: ops.ActionEvent) -> None:
-        juju, facts = self.context.observe()
-        self.context.lead(juju)
-        if find_relation(self.context.charm.model) is None:
-            raise ActionRefused("a drill restores from a bucket: relate s3-parameters first")
-        if facts.restore is not None or facts.rebuild is not None:
-            raise ActionRefused("a restore or a rebuild is under way")
-        demand_filled(facts)
-        outcome = self._run(juju, facts, event.log)
-        event.set_results({"result": outcome.result.value, "output": outcome.detail})
-        if outcome.result is not DrillResult.PASSED:
-            raise ActionRefused(outcome.detail)
-        event.set_results({"restore-seconds": str(outcome.restore_s)})
+def _run(
+    context: ActionContext, juju: JujuFacts, facts: Facts, say: Callable[[str], None]
+) -> DrillOutcome:
+    """Run a drill and record it.
 
-    def _run(self, juju: JujuFacts, facts: Facts, say: Callable[[str], None]) -> DrillOutcome:
-        """Run a drill and record it.
+    Raises:
+        Retry: the unit is not set up.
+    """
+    charm, wanted = context.charm, juju.describe_wanted()
+    if wanted is None:
+        raise Retry("the unit is not set up yet: wait until it is active")
+    urls = list_urls(demand_view(facts))
+    try:
+        outcome = _compare(context, juju, wanted, urls, say)
+    except (BackupError, NeedsOperator, KvClientError) as error:
+        outcome = DrillOutcome(DrillResult.FAILED, str(error))
+    except OSError as error:
+        outcome = DrillOutcome(DrillResult.FAILED, f"{error.filename}: {error.strerror}")
+    logger.info("restore drill %s: %s", outcome.result.value, outcome.detail)
+    former = read_drill(charm) or plan_first_drill(facts.now_s)
+    write_drill(charm, record_drill(former, outcome, int(time.time())))
+    return outcome
 
-        Raises:
-            Retry: the unit is not set up.
-        """
-        charm, wanted = self.context.charm, juju.describe_wanted()
-        if wanted is None:
-            raise Retry("the unit is not set up yet: wait until it is active")
-        urls = list_urls(demand_view(facts))
-        try:
-            outcome = self._compare(juju, wanted, urls, say)
-        except (BackupError, NeedsOperator, KvClientError) as error:
-            outcome = DrillOutcome(DrillResult.FAILED, str(error))
-        except OSError as error:
-            outcome = DrillOutcome(DrillResult.FAILED, f"{error.filename}: {error.strerror}")
-        logger.info("restore drill %s: %s", outcome.result.value, outcome.detail)
-        former = read_drill(charm) or plan_first_drill(facts.now_s)
-        write_drill(charm, record_drill(former, outcome, int(time.time())))
-        return outcome
 
-    def _compare(
-        self, juju: JujuFacts, wanted: Wanted, urls: list[str], say: Callable[[str], None]
-    ) -> DrillOutcome:
-        """The cluster is read first: it may compact the revision while the backup is restored."""
-        workload = self.context.workload
-        past = Past(self.context.charm, workload, say)
-        chosen = past.choose(Point())
-        if juju.cluster_id and int(chosen.base.cluster, 16) != int(juju.cluster_id, 16):
-            raise BackupError(
-                "the bucket has no snapshot of this cluster: run the action snapshot"
-            )
-        end = find_end(chosen.segments)
-        has_changes = end > chosen.base.last_revision
-        revision = end if has_changes else chosen.base.revision
-        expected, problem = self._digest_cluster(urls, revision)
-        began_s = time.monotonic()
-        self.context.reconciler.adopt_options(juju)
-        with (
-            past.fetch(chosen, Point(revision=end) if has_changes else None) as fetched,
-            workload.serve_snapshot(wanted, juju.storage, fetched.snapshot) as client,
-        ):
-            restore_s = math.ceil(time.monotonic() - began_s)
-            found = digest_keys(client, revision)
-        if expected is None:
-            detail = (
-                f"the backup starts, but the cluster does not give revision {revision}: {problem}"
-            )
-            return DrillOutcome(DrillResult.INCONCLUSIVE, detail, restore_s)
-        if found != expected:
-            detail = (
-                f"at revision {revision}, the backup's {found.keys_count} keys differ from the "
-                f"cluster's {expected.keys_count}: run the actions check-consistency and snapshot"
-            )
-            return DrillOutcome(DrillResult.FAILED, detail, restore_s)
-        detail = f"{found.keys_count} keys equal the cluster's at revision {revision}"
-        return DrillOutcome(DrillResult.PASSED, detail, restore_s)
+def _compare(
+    context: ActionContext,
+    juju: JujuFacts,
+    wanted: Wanted,
+    urls: list[str],
+    say: Callable[[str], None],
+) -> DrillOutcome:
+    """The cluster is read first: it may compact the revision while the backup is restored."""
+    workload = context.workload
+    past = Past(context.charm, workload, say)
+    chosen = past.choose(Point())
+    if juju.record.cluster_id and int(chosen.base.cluster, 16) != int(juju.record.cluster_id, 16):
+        raise BackupError("the bucket has no snapshot of this cluster: run the action snapshot")
+    end = find_end(chosen.segments)
+    has_changes = end > chosen.base.last_revision
+    revision = end if has_changes else chosen.base.revision
+    expected, problem = _digest_cluster(context, urls, revision)
+    began_s = time.monotonic()
+    context.reconciler.adopt_options(juju)
+    with (
+        past.fetch(chosen, Point(revision=end) if has_changes else None) as fetched,
+        workload.snapshots.serve_snapshot(wanted, juju.storage, fetched.snapshot) as client,
+    ):
+        restore_s = math.ceil(time.monotonic() - began_s)
+        found = digest_keys(client, revision)
+    if expected is None:
+        detail = f"the backup starts, but the cluster does not give revision {revision}: {problem}"
+        return DrillOutcome(DrillResult.INCONCLUSIVE, detail, restore_s)
+    if found != expected:
+        detail = (
+            f"at revision {revision}, the backup's {found.keys_count} keys differ from the "
+            f"cluster's {expected.keys_count}: run the actions check-consistency and snapshot"
+        )
+        return DrillOutcome(DrillResult.FAILED, detail, restore_s)
+    detail = f"{found.keys_count} keys equal the cluster's at revision {revision}"
+    return DrillOutcome(DrillResult.PASSED, detail, restore_s)
 
-    def _digest_cluster(self, urls: list[str], revision: int) -> tuple[KeyDigest | None, str]:
-        try:
-            with self.context.workload.connect(urls) as client:
-                return digest_keys(client, revision), ""
-        except KvClientError as error:
-            return None, error.message
+
+def _digest_cluster(
+    context: ActionContext, urls: list[str], revision: int
+) -> tuple[KeyDigest | None, str]:
+    try:
+        with context.workload.api.connect(urls) as client:
+            return digest_keys(client, revision), ""
+    except KvClientError as error:
+        return None, error.message

@@ -13,9 +13,10 @@ import ops
 from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.backups.drills import is_drill_due, plan_first_drill
 from etcd_charm.cluster.backups.jobs import Job, can_back_up, decide_snapshot
-from etcd_charm.cluster.backups.records import BackupSummary, DrillRecord
+from etcd_charm.cluster.backups.records import BackupFacts, BackupSummary, DrillRecord
+from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.cluster.facts import Facts, ModelFacts
+from etcd_charm.cluster.facts import AppRecord, Facts
 from etcd_charm.cluster.interfaces.buckets import (
     KEYS,
     SECRET_FIELD,
@@ -25,14 +26,14 @@ from etcd_charm.cluster.interfaces.buckets import (
     name_folder,
 )
 from etcd_charm.cluster.interfaces.consumers import list_client_urls
-from etcd_charm.cluster.settings import describe_unreadable
+from etcd_charm.cluster.settings import Settings, describe_unreadable
 from etcd_charm.cluster.steps import Waiting, WokenBy
 from etcd_charm.reconcile.relations import bags
 from etcd_charm.reconcile.relations.branches import begin_branch, read_branch
 from etcd_charm.reconcile.relations.drills import read_drill, write_drill
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
-from etcd_charm.workload.backups.interface import Archiving
-from etcd_charm.workload.engines.interface import Workload
+from etcd_charm.workload.engines.interface import Archiving
+from etcd_charm.workload.interfaces import Archive
 from kvbackup.storage.bucket import Bucket
 
 ENDPOINT: Final = "s3-parameters"
@@ -42,10 +43,6 @@ KEY_OPTION: Final = "snapshot-key"
 SILENT_SINCE: Final = "provider-silent-since"
 SILENCE_S: Final = 30
 """Longer than a provider takes for its relation-created hook, in which it names its version."""
-
-
-class Unanswered(NeedsOperator):
-    """The provider has not said yet which bucket it is."""
 
 
 def find_relation(model: ops.Model) -> ops.Relation | None:
@@ -100,52 +97,68 @@ def read_bucket(model: ops.Model) -> Bucket | None:
             secret = model.get_secret(id=bag[SECRET_FIELD]).get_content(refresh=True)
     bucket = decode_bucket(bag, secret)
     if bucket is None:
-        raise Unanswered(f"{relation.app.name} has given no keys for a bucket: see its status")
+        raise NeedsOperator(
+            Code.BUCKET_PENDING,
+            f"{relation.app.name} has given no keys for a bucket: see its status",
+        )
     return bucket
 
 
-def look_at_bucket(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Facts:
+def look_at_bucket(charm: ops.CharmBase, archive: Archive, facts: Facts) -> Facts:
     """Add what keeps snapshots and changes from the related bucket: the leader says it for all units."""
     if not facts.is_leader:
         return facts
-    facts = replace(facts, archive=workload.read_archiver(), drill=_read_drill(charm, facts))
+    obstacles = filter(None, (find_key_error(charm), _find_bucket_error(charm.model, archive)))
+    backups = BackupFacts(
+        tuple(obstacles), archive.read_archiver(), _read_drill(charm, facts.settings)
+    )
+    return replace(facts, backups=backups)
+
+
+def _find_bucket_error(model: ops.Model, archive: Archive) -> Condition | None:
     try:
-        bucket = read_bucket(charm.model)
-        return replace(facts, bucket_problem=workload.check_bucket(bucket) if bucket else "")
-    except Unanswered as need:
-        return replace(facts, bucket_awaited=str(need))
+        bucket = read_bucket(model)
+        problem = archive.check_bucket(bucket) if bucket else ""
     except NeedsOperator as need:
-        return replace(facts, bucket_problem=str(need))
+        if need.condition.code is Code.BUCKET_PENDING:
+            return need.condition
+        problem = str(need)
+    return (
+        Code.BUCKET_UNUSABLE.report(f"snapshots stay on the units: {problem}") if problem else None
+    )
 
 
-def catch_up(charm: ops.CharmBase, workload: Workload, facts: Facts) -> None:
+def catch_up(charm: ops.CharmBase, archive: Archive, facts: Facts) -> None:
     """Start the backup job that is due, if there is one. It runs after this hook."""
     scheduled_s = None
     if can_back_up(facts) and (calendar := facts.settings.snapshot_schedule):
-        last_s = facts.snapshot.taken_s if facts.snapshot else 0
-        scheduled_s = workload.find_scheduled(facts.unit, calendar, last_s)
+        last_s = facts.record.snapshot.taken_s if facts.record.snapshot else 0
+        scheduled_s = archive.find_scheduled(facts.unit, calendar, last_s)
     if job := decide_snapshot(facts, scheduled_s):
-        workload.start_job(facts.unit, job)
+        archive.start_job(facts.unit, job)
     elif is_drill_due(facts):
-        workload.start_job(facts.unit, Job.RESTORE_DRILL)
-    if facts.is_leader and not facts.is_dying and facts.drill is None:
-        write_drill(charm, plan_first_drill(facts.now_s) if _has_drills(charm, facts) else None)
+        archive.start_job(facts.unit, Job.RESTORE_DRILL)
+    if facts.is_leader and not facts.is_dying and facts.backups.drill is None:
+        write_drill(
+            charm, plan_first_drill(facts.now_s) if _has_drills(charm, facts.settings) else None
+        )
 
 
-def _has_drills(charm: ops.CharmBase, facts: ModelFacts) -> bool:
-    return facts.settings.has_drill and find_relation(charm.model) is not None
+def _has_drills(charm: ops.CharmBase, settings: Settings) -> bool:
+    return settings.has_drill and find_relation(charm.model) is not None
 
 
-def _read_drill(charm: ops.CharmBase, facts: ModelFacts) -> DrillRecord | None:
-    return read_drill(charm) if _has_drills(charm, facts) else None
+def _read_drill(charm: ops.CharmBase, settings: Settings) -> DrillRecord | None:
+    return read_drill(charm) if _has_drills(charm, settings) else None
 
 
-def summarise_backups(charm: ops.CharmBase, facts: ModelFacts) -> BackupSummary:
+def summarise_backups(
+    charm: ops.CharmBase, settings: Settings, record: AppRecord
+) -> BackupSummary:
     """Return what the metrics say about backups."""
-    settings = facts.settings
     is_archiving = find_relation(charm.model) is not None and bool(settings.archive_age_s)
     return BackupSummary(
-        facts.snapshot, settings.snapshot_schedule, is_archiving, _read_drill(charm, facts)
+        record.snapshot, settings.snapshot_schedule, is_archiving, _read_drill(charm, settings)
     )
 
 
@@ -162,20 +175,22 @@ def read_snapshot_key(charm: ops.CharmBase) -> str:
         secret = charm.model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError as error:
         reason = describe_unreadable(uri, charm.app.name)
-        raise NeedsOperator(f"option {KEY_OPTION}: {reason}") from error
+        raise NeedsOperator(
+            Code.SNAPSHOT_KEY_UNUSABLE, f"option {KEY_OPTION}: {reason}"
+        ) from error
     return decode_snapshot_key(uri, secret)
 
 
-def find_key_problem(charm: ops.CharmBase) -> str:
+def find_key_error(charm: ops.CharmBase) -> Condition | None:
     """Return what is wrong with the option's secret, if anything is."""
     try:
         read_snapshot_key(charm)
     except NeedsOperator as need:
-        return str(need)
-    return ""
+        return need.condition
+    return None
 
 
-def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> None:
+def keep_archiver(charm: ops.CharmBase, archive: Archive, facts: Facts) -> None:
     """Have the Juju leader archive changes while there is a bucket.
 
     A leader from before brings what it has into the bucket. That both archive for a while does no
@@ -183,8 +198,8 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
     recorded yet.
     """
     unit = charm.unit.name
-    if not facts.is_leader or facts.rebuild is not None:
-        workload.end_archiver(unit, brings_rest=True)
+    if not facts.is_leader or facts.record.rebuild is not None:
+        archive.end_archiver(unit, brings_rest=True)
         return
     try:
         bucket = read_bucket(charm.model) if facts.settings.archive_age_s else None
@@ -192,13 +207,13 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
     except NeedsOperator:
         return  # said elsewhere; what was archived until now goes on
     if bucket is None:
-        workload.end_archiver(unit, brings_rest=False)
+        archive.end_archiver(unit, brings_rest=False)
         return
     if facts.view is None or not facts.view.voters:
         return  # there is no cluster yet, or a timer looks again for one
-    if workload.read_archiver().ended_branch == read_branch(charm):
+    if archive.read_archiver().ended_branch == read_branch(charm):
         begin_branch(charm)
-    workload.keep_archiver(
+    archive.keep_archiver(
         unit,
         Archiving(
             bucket=bucket,
@@ -208,7 +223,7 @@ def keep_archiver(charm: ops.CharmBase, workload: Workload, facts: Facts) -> Non
             kept=facts.settings.snapshot_retention,
             urls=list_client_urls(facts.view),
             branch=read_branch(charm),
-            cluster_id=facts.view.cluster_id or int(facts.cluster_id or "0", 16),
+            cluster_id=facts.view.cluster_id or int(facts.record.cluster_id or "0", 16),
             window_s=facts.settings.recovery_window_s,
         ),
     )

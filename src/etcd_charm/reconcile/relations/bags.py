@@ -13,9 +13,11 @@ from typing import Any, Final
 from etcd_charm.cluster.backups.records import SnapshotRecord
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
+    AppRecord,
     Claim,
     ClientGrant,
     MemberId,
+    OwnRecord,
     PeerUnit,
     Rebuild,
     Refresh,
@@ -333,6 +335,37 @@ def decode_options(bag: Mapping[str, str]) -> dict[str, Option]:
 def encode_options(options: Mapping[str, Option]) -> str:
     """Return options as the databag holds them, sorted."""
     return json.dumps(dict(options), sort_keys=True)
+
+
+def decode_record(bag: Mapping[str, str]) -> AppRecord:
+    """Return what the application's databag records."""
+    return AppRecord(
+        claim=decode_claim(bag),
+        cluster_id=bag.get(CLUSTER_ID, ""),
+        leader=bag.get(LEADER, ""),
+        restore=decode_restore(bag),
+        restore_failure=bag.get(RESTORE_FAILURE, ""),
+        revision=int(bag.get(REVISION) or "0"),
+        rebuild=decode_rebuild(bag),
+        rebuilt=decode_rebuild(bag, REBUILT),
+        rotation=decode_rotation(bag),
+        rotated=decode_rotated(bag),
+        snapshot=decode_snapshot(bag),
+        access=bag.get(ACCESS, ""),
+        round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
+        refresh=decode_refresh(bag),
+        turn=decode_turn(bag),
+    )
+
+
+def decode_own(bag: Mapping[str, str]) -> OwnRecord:
+    """Return what this unit's own databag shows."""
+    return OwnRecord(
+        restore_step=bag.get(RESTORE_STEP, ""),
+        rotation_step=bag.get(ROTATION_STEP, ""),
+        client_trust=frozenset(bag.get(CLIENT_TRUST, "").split()),
+        turn_done=int(bag.get(TURN_DONE) or "0"),
+    )
 
 
 def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:

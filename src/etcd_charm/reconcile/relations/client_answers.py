@@ -56,7 +56,7 @@ from etcd_charm.reconcile.relations import bags, credentials
 from etcd_charm.reconcile.relations.client_requests import ENDPOINT
 from etcd_charm.reconcile.relations.endpoints import find_peer_relation, list_relations
 from etcd_charm.workload.certificates import read_common_name, read_fingerprints
-from etcd_charm.workload.engines.interface import Workload
+from etcd_charm.workload.interfaces import Maintenance
 
 NEXT_S: Final = 1
 """What is recorded in this hook is committed in the next, and raftkv has read its files again."""
@@ -67,9 +67,9 @@ GRANT_S: Final = 60
 class ClientAnswers:
     """The leader's side of `etcd-client`."""
 
-    def __init__(self, charm: ops.CharmBase, workload: Workload) -> None:
+    def __init__(self, charm: ops.CharmBase, maintenance: Maintenance) -> None:
         self._charm = charm
-        self._workload = workload
+        self._maintenance = maintenance
         self.is_wake = False
         self.needs_wake = False
         """Whether an answer waits for nothing else."""
@@ -130,7 +130,7 @@ class ClientAnswers:
         known = {grant.user for grant in juju.grants} | set(juju.clients_gone)
         new = {request.user for request in juju.client_requests if request.user} - known - others
         if new:
-            present = self._workload.maintenance.read_roles(list_client_urls(view), new)
+            present = self._maintenance.read_roles(list_client_urls(view), new)
             others |= {name for name, roles in present.items() if set(roles) != {ROLE + name}}
         return frozenset(others)
 
@@ -232,7 +232,7 @@ def _has_user(grant: ClientGrant, juju: JujuFacts, facts: Facts) -> bool:
     if grant not in juju.grants:
         return False
     users = {user.name: user for user in list_limited_users(juju.grants)}
-    return is_limited_user(facts.access, users[grant.user])
+    return is_limited_user(facts.record.access, users[grant.user])
 
 
 def _record(
@@ -242,7 +242,7 @@ def _record(
     grants = [verdict.request.to_grant() for verdict in verdicts if verdict.refusal is None]
     present = {grant.user for grant in grants}
     former = {grant.user for grant in juju.grants} | set(juju.clients_gone)
-    gone = former - present - list_deleted(facts.access)
+    gone = former - present - list_deleted(facts.record.access)
     content = {
         bags.CLIENTS: bags.encode_grants(grants),
         bags.CLIENTS_GONE: bags.encode_names(gone),

@@ -22,7 +22,7 @@ import yaml
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations.backups import summarise_backups
 from etcd_charm.reconcile.relations.endpoints import list_relations
-from etcd_charm.workload.engines.interface import Workload
+from etcd_charm.workload.interfaces import Host
 
 ENDPOINT: Final = "cos-agent"
 KEY: Final = "config"
@@ -38,9 +38,9 @@ LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 class Monitoring:
     """Keeps related agents informed, and the charm's own metrics in place."""
 
-    def __init__(self, charm: ops.CharmBase, workload: Workload) -> None:
+    def __init__(self, charm: ops.CharmBase, host: Host) -> None:
         self._charm = charm
-        self._workload = workload
+        self._host = host
 
     def tell(self, juju: JujuFacts) -> None:
         """Write what differs, and show the charm's metrics as long as an agent is related.
@@ -55,8 +55,8 @@ class Monitoring:
             if bag.get(KEY, "") != text:
                 bag[KEY] = text
         _, port = juju.settings.metrics_ports if relations else (0, 0)
-        backups = summarise_backups(self._charm, juju)
-        self._workload.show_metrics(juju.unit, port, backups, juju.user_ends_s)
+        backups = summarise_backups(self._charm, juju.settings, juju.record)
+        self._host.show_metrics(juju.unit, port, backups, juju.user_ends_s)
 
     def _describe(self, ports: tuple[int, int]) -> dict[str, object]:
         charm, model = self._charm, self._charm.model

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 import ops
 
 from charms.etcd.v0.etcd_relations import DbMessage, ProxyMessage
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.etcd_space import lacks_room_for_copy
 from etcd_charm.cluster.facts import (
@@ -22,7 +23,7 @@ from etcd_charm.cluster.interfaces import consumers, rotation, tls
 from etcd_charm.cluster.interfaces.access import is_on, is_user
 from etcd_charm.cluster.members import rebuild, restore
 from etcd_charm.cluster.plan import UNUSABLE
-from etcd_charm.cluster.settings import Settings
+from etcd_charm.cluster.settings import Option, Settings
 from etcd_charm.cluster.steps import AppWrites, Plan
 from etcd_charm.cluster.timing import decide_shown
 from etcd_charm.reconcile.addresses import is_reached_publicly
@@ -33,7 +34,7 @@ from etcd_charm.reconcile.relations.endpoints import (
     find_peer_relation,
     list_relations,
 )
-from etcd_charm.workload.engines.interface import FollowedOptions, Prepared
+from etcd_charm.workload.engines.interface import Prepared
 
 
 class Publisher:
@@ -112,18 +113,18 @@ class Publisher:
             content[bags.REVOKING] = credentials.limit_revoking(bag) if juju.revoking else ""
         bags.write(bag, content)
 
-    def keep_options(self, juju: JujuFacts) -> FollowedOptions:
+    def keep_options(self, juju: JujuFacts) -> dict[str, Option]:
         """Record options of which none is wrong, so that a wrong one changes nothing.
 
-        Only the leader does. Return what this unit follows, beside the record.
+        Only the leader does. Return the record.
         """
         relation = self._peer_relation
         if relation is None:
-            return FollowedOptions(juju.options)
+            return {}
         bag = relation.data[self._charm.app]
         if self._charm.unit.is_leader() and not juju.problems:
             bags.write(bag, {bags.OPTIONS: bags.encode_options(juju.options)})
-        return FollowedOptions(juju.options, bags.decode_options(bag))
+        return bags.decode_options(bag)
 
     def withdraw_restore(self, order: Restore, reason: str) -> None:
         """Say that this unit gives a restore up, where its machine may not be able to remember."""
@@ -145,7 +146,7 @@ class Publisher:
         content = {
             bags.ADDRESS: juju.addresses.client,
             bags.APPLICATIONS: juju.addresses.applications if _is_followed(facts) else "",
-            bags.PUBLIC: facts.public_address,
+            bags.PUBLIC: facts.clients.public_address,
             bags.PEER_URL: juju.peer_url,
             bags.CLIENT_URL: facts.serving_url,
             bags.ROUND_TRIP: _number(decide_shown(facts, juju.round_trip_shown_ms)),
@@ -252,8 +253,8 @@ class Publisher:
                 continue
             name = credentials.name_consumer(consumer)
             is_new = "client_cert" not in consumer.data[self._charm.unit]
-            is_awaited = is_new and juju.settings.has_auth and not is_on(facts.access)
-            if is_awaited or not is_user(facts.access, name):
+            is_awaited = is_new and juju.settings.has_auth and not is_on(facts.record.access)
+            if is_awaited or not is_user(facts.record.access, name):
                 has_news = True
                 continue
             peer_ca = juju.authorities.peers_trust
@@ -304,7 +305,9 @@ class Publisher:
                 unit.open_port("tcp", port)
             except ops.ModelError as error:
                 reason = str(error).strip().removeprefix("ERROR ")
-                raise NeedsOperator(f"choose another {option} for etcd: {reason}") from error
+                raise NeedsOperator(
+                    Code.PORT_TAKEN, f"choose another {option} for etcd: {reason}"
+                ) from error
 
     def close_ports(self, facts: Facts) -> None:
         """Close the ports that were open before, once no member is reached there any more."""
@@ -325,7 +328,7 @@ def _list_let_in(juju: JujuFacts, facts: Facts) -> frozenset[str]:
     is_idle = facts.engine.is_paused or facts.engine.data in UNUSABLE
     is_stopped = is_idle and not facts.engine.is_running  # its start reads them
     is_followed = juju.settings.engine == "raftkv" or is_stopped or _is_followed(facts)
-    return juju.trusted_clients if is_followed else juju.client_trust
+    return juju.trusted_clients if is_followed else juju.shown.client_trust
 
 
 def _is_followed(facts: Facts) -> bool:

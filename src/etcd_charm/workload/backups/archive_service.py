@@ -16,10 +16,11 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.backups import room, snapshots
-from etcd_charm.workload.backups.interface import Archiving
 from etcd_charm.workload.engines import install
+from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.http_proxy import find_proxy
@@ -160,10 +161,13 @@ def replay(
     except host.ProgramFailed as error:
         if os.strerror(errno.EFBIG) in str(error):
             raise NeedsOperator(
+                Code.BACKUP_FAILING,
                 f"the snapshot with its changes needs more than {room_bytes >> 20} MiB on the disk of "
-                f"the data, where {room.MEMBER_BYTES >> 20} MiB have to stay for the member"
+                f"the data, where {room.MEMBER_BYTES >> 20} MiB have to stay for the member",
             ) from error
-        raise NeedsOperator(str(error).partition("Error: ")[2] or str(error)) from error
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, str(error).partition("Error: ")[2] or str(error)
+        ) from error
     if content.database != archive:
         content.database.unlink()  # a member is made from the result, and needs the room
     if content.v2_keys is None:

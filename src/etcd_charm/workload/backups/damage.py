@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from kvbackup.tar_files import UNREADABLE, describe_damage
 
@@ -17,4 +18,6 @@ def demand_whole(name: object, remedy: str) -> Iterator[None]:
     try:
         yield
     except UNREADABLE as error:
-        raise NeedsOperator(f"{name} {describe_damage(error)}: {remedy}") from error
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, f"{name} {describe_damage(error)}: {remedy}"
+        ) from error

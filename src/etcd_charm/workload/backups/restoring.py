@@ -18,6 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Access, RestoreState
 from etcd_charm.workload.admin import Admin, ask_revision, read_roles
@@ -34,8 +35,8 @@ from etcd_charm.workload.engines.interface import (
 )
 from etcd_charm.workload.engines.service import Service, find_reason
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import Memory, MemoryFile, RestoreMemory
 from etcd_charm.workload.machine.paths import USER, Paths
+from etcd_charm.workload.machine.state import RestoreProgress, StateStore, UnitState
 from etcd_charm.workload.machine.storage import DataDirectory
 from etcdwire.data_classes import frozen
 from kvbackup.snapshot_files import SnapshotContent
@@ -71,7 +72,7 @@ class Machine:
     """What a restore works with on this machine."""
 
     paths: Paths
-    memory: MemoryFile
+    store: StateStore
     data: DataDirectory
     engine: Engine
     service: Service
@@ -142,7 +143,7 @@ def prepare_restore(
         raise
     fresh.chmod(0o700)
     host.change_owner(fresh, USER, USER)
-    memory = RestoreMemory(
+    memory = RestoreProgress(
         restore_id=options.restore_id,
         token=options.token,
         former_token=wanted.token,
@@ -150,7 +151,7 @@ def prepare_restore(
         target=str(options.target),
         keeps_backup=options.keeps_backup,
     )
-    machine.memory.change(restore=memory)
+    machine.store.change(restore=memory)
     unserved = v2_target if v2_target.is_file() else None
     return RestoreReport(
         RestoreState.READY, revision=proof.revision, v2_left=unserved, roles=proof.roles
@@ -201,7 +202,9 @@ def _make(machine: Machine, wanted: Wanted, making: Making) -> Iterator[Snapshot
             yield content
         except host.ProgramFailed as error:
             shutil.rmtree(fresh, ignore_errors=True)
-            raise NeedsOperator(f"the snapshot cannot be restored: {error}") from error
+            raise NeedsOperator(
+                Code.BACKUP_FAILING, f"the snapshot cannot be restored: {error}"
+            ) from error
         except NeedsOperator:
             shutil.rmtree(fresh, ignore_errors=True)
             raise
@@ -326,7 +329,9 @@ def _run_member(
                 time.sleep(PROOF_PAUSE_S)
             said = find_reason(log.read_text(errors="replace"))
     last = problem or said or "it said nothing"
-    raise NeedsOperator(f"a member does not start on the restored data: {last}")
+    raise NeedsOperator(
+        Code.BACKUP_FAILING, f"a member does not start on the restored data: {last}"
+    )
 
 
 def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> Proof:
@@ -349,7 +354,9 @@ def _complete(url: str, tls: ClientTLS, proof: Proof, v2_tree: Path | None) -> P
         if not v2_keys.write_if_served(url, tls, tree):
             return replace(proof, lacks_v2=bool(tree.get("nodes")))
     except (Retry, ValueError) as error:
-        raise NeedsOperator(f"the snapshot's keys of v2 cannot be restored: {error}") from error
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, f"the snapshot's keys of v2 cannot be restored: {error}"
+        ) from error
     return proof
 
 
@@ -418,7 +425,7 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
     Raises:
         Retry: the engine is still starting.
     """
-    memory = machine.memory.load()
+    memory = machine.store.load()
     order = memory.restore
     if order is None or order.restore_id != restore_id:
         return
@@ -435,13 +442,13 @@ def swap_restored(machine: Machine, url: str, storage: Path | None, restore_id: 
     if not machine.service.start():
         tries = order.tries + 1
         if machine.service.is_running() and tries < START_TRIES:
-            present = machine.memory.load().restore or order
-            machine.memory.change(restore=replace(present, tries=tries))
+            present = machine.store.load().restore or order
+            machine.store.change(restore=replace(present, tries=tries))
             raise Retry("restoring: the restored data is still being read")
         _put_back(machine, home, order)
         return
     _write_left_v2(machine, url, name_v2(home, restore_id))
-    machine.memory.change(founded_token=order.token, has_left=False)
+    machine.store.change(founded_token=order.token, has_left=False)
     _finish(machine, order, RestoreState.RESTORED)
 
 
@@ -453,7 +460,7 @@ def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
     Raises:
         Retry: they were not taken this time.
     """
-    order = machine.memory.load().restore
+    order = machine.store.load().restore
     if order is None or not file.is_file():
         return
     try:
@@ -461,12 +468,12 @@ def _write_left_v2(machine: Machine, url: str, file: Path) -> None:
             file.unlink()
     except (Retry, ValueError) as error:
         if order.tries + 1 < START_TRIES:
-            machine.memory.change(restore=replace(order, tries=order.tries + 1))
+            machine.store.change(restore=replace(order, tries=order.tries + 1))
             raise Retry(f"restoring: {error}") from error
         logger.warning("keys of v2 stay in %s, restore again to have them: %s", file, error)
 
 
-def _keep_backup(machine: Machine, home: Path, order: RestoreMemory) -> bool:
+def _keep_backup(machine: Machine, home: Path, order: RestoreProgress) -> bool:
     """Archive the present data, if that is wanted; without the archive the restore has failed."""
     data = home / "data"
     if not order.keeps_backup or order.backup or not (data.is_dir() and any(data.iterdir())):
@@ -478,11 +485,11 @@ def _keep_backup(machine: Machine, home: Path, order: RestoreMemory) -> bool:
         _finish(machine, order, RestoreState.FAILED, reason)
         _drop_prepared(home, order.restore_id)
         return False
-    machine.memory.change(restore=replace(order, backup=str(backup)))
+    machine.store.change(restore=replace(order, backup=str(backup)))
     return True
 
 
-def _try_disk(machine: Machine, home: Path, order: RestoreMemory) -> bool:
+def _try_disk(machine: Machine, home: Path, order: RestoreProgress) -> bool:
     """Fail the restore if the disk has no room for the swap: half a swap keeps all members stopped."""
     if order.former:
         return True  # it has begun
@@ -498,12 +505,12 @@ def _try_disk(machine: Machine, home: Path, order: RestoreMemory) -> bool:
 
 
 def _exchange(machine: Machine, home: Path, fresh: Path, storage: Path | None) -> None:
-    order = machine.memory.load().restore
+    order = machine.store.load().restore
     assert order is not None, "the caller has it"
     data = home / "data"
     former = home / f"aside-{order.restore_id}"
     # First: from now on only the swap itself, or its end, brings back data to serve from.
-    machine.memory.change(restore=replace(order, former=str(former)), first_start=None)
+    machine.store.change(restore=replace(order, former=str(former)), first_start=None)
     if data.is_dir() and any(data.iterdir()):
         data.replace(former)
     machine.data.create(order.token, storage)
@@ -511,10 +518,10 @@ def _exchange(machine: Machine, home: Path, fresh: Path, storage: Path | None) -
     fresh.replace(data)
 
 
-def _put_back(machine: Machine, home: Path, order: RestoreMemory) -> None:
+def _put_back(machine: Machine, home: Path, order: RestoreProgress) -> None:
     """The new data does not serve: the former data goes back, under its former token."""
     machine.service.stop()
-    order = machine.memory.load().restore or order
+    order = machine.store.load().restore or order
     data, former = home / "data", Path(order.former or home / "nothing")
     failed = name_failed(home, order.restore_id)
     if not failed.is_dir():
@@ -526,10 +533,10 @@ def _put_back(machine: Machine, home: Path, order: RestoreMemory) -> None:
 
 
 def _finish(
-    machine: Machine, order: RestoreMemory, state: RestoreState, problem: str = ""
+    machine: Machine, order: RestoreProgress, state: RestoreState, problem: str = ""
 ) -> None:
-    present = machine.memory.load().restore or order
-    machine.memory.change(restore=replace(present, state=state.value, problem=problem))
+    present = machine.store.load().restore or order
+    machine.store.change(restore=replace(present, state=state.value, problem=problem))
 
 
 def end_lost(machine: Machine, storage: Path | None) -> None:
@@ -537,7 +544,7 @@ def end_lost(machine: Machine, storage: Path | None) -> None:
 
     Data that is in its place stays there, the restored or the former: it may have served since.
     """
-    order = machine.memory.load().restore
+    order = machine.store.load().restore
     assert order is not None, "the step is for a machine that has swapped"
     home = machine.data.choose_home(storage)
     fresh = name_fresh(home, order.restore_id)
@@ -551,10 +558,10 @@ def end_lost(machine: Machine, storage: Path | None) -> None:
             _exchange(machine, home, fresh, storage)
         machine.data.mark(home, order.former_token)
         ended = replace(order, token=order.former_token, state=RestoreState.RESTORED.value)
-        machine.memory.change(restore=ended, founded_token=order.former_token, has_left=False)
+        machine.store.change(restore=ended, founded_token=order.former_token, has_left=False)
 
 
-def give_up(file: MemoryFile, restore_id: str, reason: str) -> bool:
+def give_up(file: StateStore, restore_id: str, reason: str) -> bool:
     """Mark a restore as failed that was prepared here; return `False` if it is swapped in already.
 
     A member that runs on the restored data may have served writes, even before it was ready within
@@ -566,13 +573,13 @@ def give_up(file: MemoryFile, restore_id: str, reason: str) -> bool:
     if order.former:
         return False
     failed = replace(order, state=RestoreState.FAILED.value, problem=reason)
-    memory = file.change(restore=failed)
-    if memory.home:
-        _drop_prepared(Path(memory.home), restore_id)
+    file.change(restore=failed)
+    if home := file.load().home:
+        _drop_prepared(Path(home), restore_id)
     return True
 
 
-def read_report(memory: Memory) -> RestoreReport:
+def read_report(memory: UnitState) -> RestoreReport:
     """Return how far the last restore on this machine came."""
     order = memory.restore
     if order is None:
@@ -586,13 +593,13 @@ def read_report(memory: Memory) -> RestoreReport:
     )
 
 
-def has_swapped(memory: Memory) -> bool:
+def has_swapped(memory: UnitState) -> bool:
     """Whether a restore is between its swap and its end: the restored data may serve already."""
     order = memory.restore
     return order is not None and order.state == RestoreState.READY.value and bool(order.former)
 
 
-def is_swap_unrecorded(memory: Memory, token: str) -> bool:
+def is_swap_unrecorded(memory: UnitState, token: str) -> bool:
     """Whether a restore has swapped, and the application still has the ``token`` from before."""
     order = memory.restore
     if order is None or not order.former or order.state == RestoreState.FAILED.value:
@@ -600,7 +607,7 @@ def is_swap_unrecorded(memory: Memory, token: str) -> bool:
     return order.former_token == token != order.token
 
 
-def demand_idle(memory: Memory) -> None:
+def demand_idle(memory: UnitState) -> None:
     """Refuse a second restore while one is being swapped in.
 
     Raises:

@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.disk import DISK_FULL_BYTES
 from etcd_charm.cluster.errors import NeedsOperator
 
@@ -26,8 +27,9 @@ def demand_room(folder: Path, needed_bytes: int) -> None:
     free = shutil.disk_usage(folder).free
     if free < needed_bytes + MEMBER_BYTES:
         raise NeedsOperator(
+            Code.BACKUP_FAILING,
             f"the disk of the data has {free >> 20} MiB free; the snapshot may need "
-            f"{needed_bytes >> 20} MiB, and {MEMBER_BYTES >> 20} MiB have to stay for the member"
+            f"{needed_bytes >> 20} MiB, and {MEMBER_BYTES >> 20} MiB have to stay for the member",
         )
 
 
@@ -36,8 +38,9 @@ class _SparingFile(io.FileIO):
         folder = Path(self.name).parent
         if shutil.disk_usage(folder).free < memoryview(data).nbytes + MEMBER_BYTES:
             raise NeedsOperator(
+                Code.BACKUP_FAILING,
                 f"no room for the snapshot in {folder.parent}: the member has its data on that "
-                f"disk, and {MEMBER_BYTES >> 20} MiB have to stay for it"
+                f"disk, and {MEMBER_BYTES >> 20} MiB have to stay for it",
             )
         return super().write(data)
 

@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.backups import room
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
@@ -78,9 +79,14 @@ def demand_folder(target: Path) -> None:
     """
     present = next(path for path in (target, *target.parents) if os.path.lexists(path))
     if not present.exists():
-        raise NeedsOperator(f"{present} is a broken link: name another folder with target=")
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, f"{present} is a broken link: name another folder with target="
+        )
     if not present.is_dir():
-        raise NeedsOperator(f"{present} is a file, not a folder: name another one with target=")
+        raise NeedsOperator(
+            Code.BACKUP_FAILING,
+            f"{present} is a file, not a folder: name another one with target=",
+        )
 
 
 def describe_new_folder(target: Path) -> str:
@@ -100,7 +106,9 @@ def demand_outside(data: Path, target: Path) -> None:
         NeedsOperator: it is one.
     """
     if target.resolve().is_relative_to(data.resolve()):
-        raise NeedsOperator(f"{target} is the member's data: name another folder with target=")
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, f"{target} is the member's data: name another folder with target="
+        )
 
 
 def demand_backup_room(data: Path, target: Path) -> None:
@@ -117,8 +125,9 @@ def demand_backup_room(data: Path, target: Path) -> None:
     free = shutil.disk_usage(present).free
     if free < needed:
         raise NeedsOperator(
+            Code.BACKUP_FAILING,
             f"{present} has {free >> 20} MiB free, and the archive of the present data may need "
-            f"{needed >> 20} MiB: name another folder with target=, or use skip-backup=true"
+            f"{needed >> 20} MiB: name another folder with target=, or use skip-backup=true",
         )
     probe = target / f".probe-{socket.gethostname()}"
     try:
@@ -126,8 +135,9 @@ def demand_backup_room(data: Path, target: Path) -> None:
         probe.unlink()
     except OSError as error:
         raise NeedsOperator(
+            Code.BACKUP_FAILING,
             f"{target} takes no files ({error.strerror}): name another folder with target=, or use "
-            "skip-backup=true"
+            "skip-backup=true",
         ) from error
 
 
@@ -184,9 +194,11 @@ def unpack_content(
             or if there is no room for all that.
     """
     if not source.is_file():
-        raise NeedsOperator(f"there is no file {source}")
+        raise NeedsOperator(Code.BACKUP_FAILING, f"there is no file {source}")
     if snapshot_files.is_encrypted_file(source):
-        raise NeedsOperator(f"{source} is encrypted: name the one in the bucket, with id=")
+        raise NeedsOperator(
+            Code.BACKUP_FAILING, f"{source} is encrypted: name the one in the bucket, with id="
+        )
 
     def reserve(size_bytes: int, *, is_packed: bool) -> None:
         room.demand_room(directory, size_bytes * (is_packed + copies) + more_bytes)
@@ -194,7 +206,7 @@ def unpack_content(
     try:
         return snapshot_files.unpack(source, directory, reserve)
     except BackupError as error:
-        raise NeedsOperator(str(error)) from error
+        raise NeedsOperator(Code.BACKUP_FAILING, str(error)) from error
 
 
 def keep_backup(data: Path, target: Path) -> Path:
@@ -245,7 +257,7 @@ def list_with_scheduled(target: Path) -> tuple[SnapshotEntry, ...]:
     """
     demand_folder(target)
     if not target.is_dir() and target != SNAPSHOT_FOLDER:  # the first snapshot makes that one
-        raise NeedsOperator(f"there is no folder {target}")
+        raise NeedsOperator(Code.BACKUP_FAILING, f"there is no folder {target}")
     found = (
         *list_snapshots(target),
         *list_snapshots(target / Kind.SCHEDULED.value),

@@ -20,8 +20,8 @@ from etcd_charm.cluster.usage import NEAR_QUOTA_PERCENT
 from etcd_charm.workload.engines import service
 from etcd_charm.workload.engines.interface import Engine, Followed, Wanted
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import FirstStart
 from etcd_charm.workload.machine.paths import USER, Paths
+from etcd_charm.workload.machine.state import FirstStart
 from etcd_charm.workload.moves import NOWHERE, FormerListeners
 from etcdwire.data_classes import frozen
 

@@ -19,6 +19,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.members.versions import find_misfit, find_missed_repair, parse_version
@@ -33,8 +34,8 @@ from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.etcd_program import list_variables
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import StateStore
 from kvbackup.tar_files import list_files
 
 PROGRAMS: Final = ("etcd", "etcdctl", "etcdutl")
@@ -125,7 +126,7 @@ class EtcdEngine(Engine):
         asked only while a change of the minor version is wanted or under way.
         """
         note = self._paths.etcd_versions / CLUSTER_VERSION_FILE
-        if not MemoryFile(self._paths.memory).load().home:
+        if not StateStore(self._paths.memory).load().home:
             note.unlink(missing_ok=True)
             return ""
         noted = note.read_text() if note.is_file() else ""
@@ -157,7 +158,7 @@ class EtcdEngine(Engine):
             host.write_file(refused, version, mode=0o644)
         is_refused = host.has_content(refused, version)
         if is_refused or wanted < parse_version(cluster) or not self._is_alone():
-            raise NeedsOperator(misfit)
+            raise NeedsOperator(Code.ENGINE_MISMATCH, misfit)
 
     def _demand_repair(self, version: str, application: str) -> None:
         """Refuse an etcd that would bring back the members of a snapshot that was restored here.
@@ -165,12 +166,12 @@ class EtcdEngine(Engine):
         Raises:
             NeedsOperator: names the release to go through.
         """
-        home = Path(MemoryFile(self._paths.memory).load().home)
+        home = Path(StateStore(self._paths.memory).load().home)
         is_crossing = self._read_version() < (3, 6) <= parse_version(version)
         if not is_crossing or not (home / "data" / OLD_RESTORE_FILE).is_file():
             return
         if problem := find_missed_repair(self._ask_version("etcdserver"), version, application):
-            raise NeedsOperator(problem)
+            raise NeedsOperator(Code.ENGINE_MISMATCH, problem)
 
     def _demand_reading(self, target: Path, version: str, supplies: Supplies) -> None:
         """Refuse an etcd that would cut off an application, or clients of the related authority.
@@ -182,17 +183,18 @@ class EtcdEngine(Engine):
         for owner, certificate in supplies.certificates:
             if misfit := reader.find_misfit(certificate):
                 raise NeedsOperator(
-                    f"etcd {version} waits for another certificate from {owner}: {misfit}"
+                    Code.ENGINE_REJECTS_CERTIFICATE,
+                    f"etcd {version} waits for another certificate from {owner}: {misfit}",
                 )
 
     def _is_alone(self) -> bool:
         """Whether this member answers, and lists no other."""
-        url = MemoryFile(self._paths.memory).load().serving_url
-        return len(Admin(self._paths).read_lists([url])[url] or ()) == 1
+        url = StateStore(self._paths.memory).load().serving_url
+        return len(Admin(self._paths).read_member_lists([url])[url] or ()) == 1
 
     def _ask_version(self, field: str) -> str:
         """Return a field of this member's `/version`; empty if it does not tell."""
-        url = MemoryFile(self._paths.memory).load().serving_url
+        url = StateStore(self._paths.memory).load().serving_url
         if not url:
             return ""
         try:
@@ -220,14 +222,15 @@ class EtcdEngine(Engine):
             missing = [name for name in NEEDED if not (fresh / "bin" / name).is_file()]
             if missing:
                 raise NeedsOperator(
+                    Code.ENGINE_UNUSABLE,
                     f"{' and '.join(missing)} missing for the attached "
-                    f"{' and '.join(attached)}: {_say_attach(application, *missing)}"
+                    f"{' and '.join(attached)}: {_say_attach(application, *missing)}",
                 )
             try:
                 version = check_programs(fresh / "bin")
             except NeedsOperator as problem:
                 remedy = _say_attach(application, *attached)
-                raise NeedsOperator(f"{problem}: {remedy}") from None
+                raise NeedsOperator(Code.ENGINE_UNUSABLE, f"{problem}: {remedy}") from None
             mark_complete(fresh, version)
             shutil.rmtree(target, ignore_errors=True)
             fresh.chmod(0o755)
@@ -256,12 +259,14 @@ class EtcdEngine(Engine):
                 host.install_packages(*PACKAGES)
             except Exception as error:
                 raise NeedsOperator(
+                    Code.ENGINE_UNUSABLE,
                     f"no etcd on this machine, and its packages {' and '.join(PACKAGES)} cannot "
-                    f"be installed ({error}): {_say_attach(application, *NEEDED)}"
+                    f"be installed ({error}): {_say_attach(application, *NEEDED)}",
                 ) from error
         if not all(program.is_file() for program in programs):
             raise NeedsOperator(
-                f"the distribution has no etcd: {_say_attach(application, *NEEDED)}"
+                Code.ENGINE_UNUSABLE,
+                f"the distribution has no etcd: {_say_attach(application, *NEEDED)}",
             )
         target = self._paths.etcd_versions / "package"
         (target / "bin").mkdir(parents=True, exist_ok=True)
@@ -272,7 +277,9 @@ class EtcdEngine(Engine):
         try:
             version = check_programs(target / "bin")
         except NeedsOperator as problem:
-            raise NeedsOperator(f"{problem}; {_say_attach(application, *NEEDED)}") from None
+            raise NeedsOperator(
+                Code.ENGINE_UNUSABLE, f"{problem}; {_say_attach(application, *NEEDED)}"
+            ) from None
         host.write_file(target / "complete", json.dumps({"version": version}) + "\n", mode=0o644)
         return target
 
@@ -321,8 +328,9 @@ class EtcdEngine(Engine):
         tool = self._current / "bin/etcdutl"
         if not tool.exists() and self._read_version() >= UTILITY_VERSION:
             raise NeedsOperator(
+                Code.ENGINE_UNUSABLE,
                 "this etcd restores with its program etcdutl, which is not there: attach a release "
-                "archive, which has it, as the resource etcd"
+                "archive, which has it, as the resource etcd",
             )
         if not tool.exists():
             tool = self._current / "bin/etcdctl"
@@ -333,8 +341,9 @@ class EtcdEngine(Engine):
         can_bump = "--bump-revision" in words
         if order.seen_revision is not None and not can_bump and not order.allows_rollback:
             raise NeedsOperator(
+                Code.ENGINE_UNUSABLE,
                 "this etcd cannot raise the revision of what it restores, so clients would see "
-                "revisions go back: use allow-revision-rollback=true, or attach a newer etcd"
+                "revisions go back: use allow-revision-rollback=true, or attach a newer etcd",
             )
         revision = read_revision(tool, order.database) if can_bump else 0
         arguments = order.list_arguments(revision, can_bump=can_bump)
@@ -380,7 +389,9 @@ def _unpack_all(attached: Mapping[str, Path], target: Path, application: str) ->
         try:
             unpack_programs(attached[name], name, target)
         except NeedsOperator as problem:
-            raise NeedsOperator(f"{problem}: {_say_attach(application, name)}") from None
+            raise NeedsOperator(
+                Code.ENGINE_UNUSABLE, f"{problem}: {_say_attach(application, name)}"
+            ) from None
 
 
 def unpack_programs(source: Path, name: str, target: Path) -> None:
@@ -420,12 +431,16 @@ def check_machine(program: Path, name: str) -> None:
     with program.open("rb") as stream:
         head = stream.read(20)
     if len(head) < 20 or head[:4] != b"\x7fELF":
-        raise NeedsOperator(f"{name} is neither a program nor an archive with one")
+        raise NeedsOperator(
+            Code.ENGINE_UNUSABLE, f"{name} is neither a program nor an archive with one"
+        )
     machine = int.from_bytes(head[18:20], "little" if head[5] == 1 else "big")
     here = platform.machine()
     if here in _MACHINES and machine != _MACHINES[here]:
         other = next((word for word, code in _MACHINES.items() if code == machine), str(machine))
-        raise NeedsOperator(f"{name} is a program for {other}, this machine is {here}")
+        raise NeedsOperator(
+            Code.ENGINE_UNUSABLE, f"{name} is a program for {other}, this machine is {here}"
+        )
 
 
 def check_programs(directory: Path) -> str:
@@ -439,13 +454,17 @@ def check_programs(directory: Path) -> str:
         server = host.run_program([str(directory / "etcd"), "--version"], environment=environment)
         client = host.run_program([str(directory / "etcdctl"), "version"], environment=environment)
     except host.ProgramFailed as error:
-        raise NeedsOperator(f"etcd does not run here: {error}") from error
+        raise NeedsOperator(Code.ENGINE_UNUSABLE, f"etcd does not run here: {error}") from error
     found = re.search(r"etcd Version: *v?(\d+\.\d+\.\d+\S*)", server)
     control = re.search(r"etcdctl version: *v?(\d+\.\d+\.\d+\S*)", client)
     if found is None or control is None:
-        raise NeedsOperator("etcd and etcdctl do not say their version: are they etcd's?")
+        raise NeedsOperator(
+            Code.ENGINE_UNUSABLE, "etcd and etcdctl do not say their version: are they etcd's?"
+        )
     for name, version in (("etcd", found[1]), ("etcdctl", control[1])):
         if parse_version(version) < LEAST_VERSION:
             least = ".".join(map(str, LEAST_VERSION))
-            raise NeedsOperator(f"{name} is {version}, and {least} is the least that will do")
+            raise NeedsOperator(
+                Code.ENGINE_UNUSABLE, f"{name} is {version}, and {least} is the least that will do"
+            )
     return found[1]

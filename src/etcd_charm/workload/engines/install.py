@@ -19,6 +19,7 @@ from configparser import Error as ConfigParserError
 from pathlib import Path
 from typing import Final
 
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.members.refresh import FROM_BUNDLE, FROM_CHARM
 from etcd_charm.workload.backups.damage import demand_whole
@@ -73,7 +74,7 @@ def _install_unless_refused(bundle: Path, target: Path, note: Path) -> None:
     with contextlib.suppress(OSError):
         name, _, reason = note.read_text().partition("\n")
         if name == target.name and abs(time.time() - note.stat().st_mtime) < REFUSAL_HOLDS_S:
-            raise NeedsOperator(reason)
+            raise NeedsOperator(Code.ENGINE_UNUSABLE, reason)
     note.unlink(missing_ok=True)
     try:
         _install_bundle(bundle, target)
@@ -94,7 +95,9 @@ def _install_bundle(bundle: Path, target: Path) -> None:
         mark_complete(target, version)
     except (host.ProgramFailed, ConfigParserError) as error:
         reason = str(error).partition("\n")[0].replace(f"{target}/bin/", "")
-        raise NeedsOperator(f"the resource raftkv does not run ({reason}): {REMEDY}") from error
+        raise NeedsOperator(
+            Code.ENGINE_UNUSABLE, f"the resource raftkv does not run ({reason}): {REMEDY}"
+        ) from error
     finally:
         shutil.rmtree(unpacked, ignore_errors=True)
         if not is_complete(target):
@@ -121,7 +124,9 @@ def _install_wheelhouse(wheelhouse: Path, target: Path) -> None:
     try:
         mark_complete(target, _make_environment(wheelhouse, target))
     except host.ProgramFailed as error:  # a full disk, for instance
-        raise NeedsOperator(f"the engine cannot be installed: {error}") from error
+        raise NeedsOperator(
+            Code.ENGINE_UNUSABLE, f"the engine cannot be installed: {error}"
+        ) from error
 
 
 def _hash_file(path: Path) -> str:
@@ -199,7 +204,9 @@ def choose_wheels(names: list[str]) -> list[str]:
     chosen: dict[str, str] = {}
     for name in names:
         if len(name.split("-")) < _NAME_PARTS:
-            raise NeedsOperator(f"the engine has a wheel without version or tags: {name}")
+            raise NeedsOperator(
+                Code.ENGINE_UNUSABLE, f"the engine has a wheel without version or tags: {name}"
+            )
         distribution = name.split("-")[0].lower()
         if _fits(name):
             chosen[distribution] = name
@@ -207,7 +214,9 @@ def choose_wheels(names: list[str]) -> list[str]:
     if missing or not any(name.startswith("raftkv-") for name in chosen.values()):
         wanted = ", ".join(sorted(missing)) or "raftkv"
         machine = f"Python 3.{sys.version_info[1]} on {platform.machine()}"
-        raise NeedsOperator(f"the engine has no wheels of {wanted} for {machine}")
+        raise NeedsOperator(
+            Code.ENGINE_UNUSABLE, f"the engine has no wheels of {wanted} for {machine}"
+        )
     return sorted(chosen.values())
 
 

@@ -1,33 +1,21 @@
-"""The interface of an engine: what `raftkv` and `etcd` have in common.
+"""`Engine`, which hides the differences between raftkv and etcd, and the values that the workload takes."""
 
-`Workload` is what `reconcile` sees. The real one is `executor.LocalWorkload`; tests use one fake.
-Below it lies `Engine`: the little that raftkv and etcd do not have in common.
-"""
-
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractContextManager
-from dataclasses import field
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from etcd_charm.cluster.backups.records import BackupSummary
 from etcd_charm.cluster.conditions import Condition
 from etcd_charm.cluster.facts import (
     Access,
-    ClusterView,
-    EngineFacts,
     LogPosition,
-    MemberId,
     RestoreState,
 )
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
-from etcd_charm.cluster.settings import Option, Problem, Settings
-from etcd_charm.cluster.steps import Step
-from etcd_charm.workload.backups.interface import Backups
+from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.certificates import KeyPair
 from etcd_charm.workload.engines.builds import Builds
 from etcdwire.data_classes import frozen
-from kvclient import Client
+from kvbackup.storage.bucket import Bucket
 
 REVISION_MARGIN = 10_000_000
 """What clients of the former cluster may have written since anybody last looked."""
@@ -141,8 +129,8 @@ class Prepared:
     """Certificate requests for the related authority, newest first."""
     served: tuple[str, ...] = ()
     """The addresses that server certificates have to name."""
-    flaw: str = ""
-    """What is wrong with attached storage, which keeps the member from nothing else."""
+    storage_error: Condition | None = None
+    """Why attached storage cannot take the data. The member serves all the same."""
 
 
 @frozen
@@ -328,245 +316,25 @@ class SnapshotEntry:
     made_at: str
 
 
-class Maintenance(Protocol):
-    """What an operator asks of the members now and then. The real one is `upkeep.Upkeep`.
-
-    Each call raises `Retry`, with the engine's message or because no member answers.
-    """
-
-    def reserve_pause(self, urls: Sequence[str]) -> AbstractContextManager[None]:
-        """Keep other units from pausing within the block; raise `Retry` only if one does so now.
-
-        A cluster that takes no writes reserves nothing, and the block runs all the same.
-        """
-
-    def compact(self, urls: Sequence[str], revision: int, *, physical: bool) -> int:
-        """Forget history below a revision (0: the present one) and return it."""
-
-    def defragment(self, url: str) -> tuple[int, int]:
-        """Give free space of one member back to the disk; return its size before and after."""
-
-    def disarm_alarms(self, urls: Sequence[str], *, only_nospace: bool = False) -> int:
-        """Take back alarms; return how many there were."""
-
-    def save_applied_index(self, urls: Sequence[str]) -> None:
-        """Have all members of an etcd note on disk how much of the log they have applied."""
-
-    def read_revision(self, url: str) -> int:
-        """Return the revision that one member has applied."""
-
-    def set_role(self, urls: Sequence[str], name: str, role: str) -> None:
-        """Let a user who comes by certificate have one role, which exists, and no other."""
-
-    def list_users(self, urls: Sequence[str]) -> Sequence[str]:
-        """Return the names of all users."""
-
-    def read_roles(
-        self, urls: Sequence[str], names: Collection[str]
-    ) -> Mapping[str, Sequence[str]]:
-        """Return the roles of those among the names that are users."""
-
-    def diagnose(self, urls: Sequence[str], *, since: str, at: str) -> str:
-        """Return which members gave no record; then what was slow or unavailable, and the remedy."""
-
-    def hash_data(self, url: str, revision: int) -> Fingerprint:
-        """Return a hash over one member's data at a revision, 0 for the present one."""
-
-
 @frozen
-class FollowedOptions:
-    """The last options that a machine followed, and what the Juju leader had recorded then."""
+class Archiving:
+    """The settings of a unit's archiver; see `workload.archiver`."""
 
-    options: Mapping[str, Option] = field(default_factory=dict)
-    record: Mapping[str, Option] = field(default_factory=dict)
-
-
-class OptionsHere(Protocol):
-    """What a machine says about the charm's options, and about certificates."""
-
-    etcd_program: Path
-    """The etcd that starts next, if that engine is installed."""
-
-    def find_flaws(
-        self, unit: str, settings: Settings, addresses: Addresses
-    ) -> tuple[Problem, ...]:
-        """Return the options that this machine cannot follow, such as a port that is taken."""
-
-    def load_options(self) -> FollowedOptions:
-        """Return the last options that this machine followed; empty for none."""
-
-    def load_followed(self) -> Followed | None:
-        """Return the cluster that the engine's files tell it to follow, if any."""
-
-
-class Workload(OptionsHere, Backups, Protocol):
-    """The engine on this machine and, through its API, the cluster."""
-
-    def save_options(self, followed: FollowedOptions) -> None:
-        """Remember options that this machine follows."""
-
-    def watch_options(self, *, is_wanted: bool, has_changed: bool = False) -> None:
-        """Notice from now on that options change without a hook, or leave it to another unit.
-
-        ``has_changed``: this hook follows new options. The watch then forgets what it saw last, because
-        they may return to that before it looks again.
-        """
-
-    def find_neighbour(self, unit: str) -> str:
-        """Return the other unit whose etcd this machine has; empty if a unit may touch it."""
-
-    def occupy(self, unit: str) -> None:
-        """Make the machine's etcd this unit's, and clear away what a former unit left."""
-
-    def install(self, engine: str, supplies: Supplies) -> str:
-        """Stage the engine of that name; return its version. Only a first one is current at once."""
-
-    def read_version(self, engine: str) -> str:
-        """Return the version that starts next; empty for none."""
-
-    def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
-        """Write certificates and scripts. A new configuration waits for the next step that starts."""
-
-    def inspect(self, token: str, storage: Path | None) -> EngineFacts:
-        """Return what the engine does and what its data directory holds."""
-
-    def check_requests(self) -> None:
-        """Find out whether this member answers with internal errors; `inspect` then says so."""
-
-    def probe_members(self, view: ClusterView) -> Mapping[str, str]:
-        """Return the internal errors with which members answer harmless requests, by their names."""
-
-    def look(self, own_url: str, peers: Mapping[str, MemberId]) -> ClusterView | None:
-        """Ask the members how the cluster is: at these members' addresses, and where members were before."""
-
-    def execute(self, step: Step, view: ClusterView | None) -> None:
-        """Carry out one step of a plan.
-
-        Raises:
-            Retry: it cannot be done now.
-        """
-
-    def hand_over(self, own_url: str, heir: MemberId) -> None:
-        """Give Raft leadership to another member."""
-
-    def promote_standby(self, urls: Sequence[str], *, force: bool) -> int:
-        """Take over from the cluster that is followed; return the last revision of its data."""
-
-    def ask_removal(self, helper_url: str, leaver: MemberId) -> None:
-        """Have a surviving member carry out the removal of this one."""
-
-    def read_lists(self, urls: Sequence[str]) -> Mapping[str, frozenset[MemberId] | None]:
-        """Return the member list as each survivor has applied it."""
-
-    def list_reached(self, urls: Sequence[str]) -> frozenset[str]:
-        """Return the URLs that take a connection from this machine."""
-
-    def list_full(self, view: ClusterView) -> frozenset[str]:
-        """Return the names of the members that say that their disk has refused a write."""
-
-    def stop(self) -> None:
-        """Stop the engine cleanly and keep it stopped."""
-
-    def start(self) -> None:
-        """Start the stopped engine as it was configured last."""
-
-    def renew_certificates(self) -> None:
-        """Issue this unit's own certificates again when the files are next prepared."""
-
-    def replace_lapsed(self, wanted: Wanted) -> None:
-        """Have the charm's own authority sign in place of a related certificate that is at its end."""
-
-    @property
-    def maintenance(self) -> Maintenance:
-        """What an operator asks of the members now and then."""
-
-    def pack_debug(self, path: Path, texts: Mapping[str, str]) -> None:
-        """Write a support bundle with these texts, without secrets."""
-
-    def adopt_data(self, token: str, storage: Path | None) -> None:
-        """Make the data of another cluster this one's; its next start is alone.
-
-        Raises:
-            NeedsOperator: it is of the other engine.
-        """
-
-    def load_issued(self) -> str:
-        """Return what `save_issued` was given last; empty for nothing."""
-
-    def save_issued(self, issued: str) -> None:
-        """Remember client certificates that Juju forgets if their action is cut short."""
-
-    def load_missing_resources(self) -> Mapping[str, int]:
-        """Return the resources that were not attached, and when Juju last said so."""
-
-    def save_missing_resources(self, missing: Mapping[str, int]) -> None:
-        """Remember resources that are not attached."""
-
-    def load_flaws(self) -> tuple[Condition, ...]:
-        """Return what `save_flaws` was given last."""
-
-    def save_flaws(self, flaws: Sequence[Condition]) -> None:
-        """Remember what blocks this unit, and shows only when it reconciles."""
-
-    def pause(self, *, paused: bool) -> None:
-        """Remember whether an operator wants the engine stopped."""
-
-    def remember_leaving(self) -> None:
-        """Remember that this unit is off the member list."""
-
-    def remove(self, unit: str) -> None:
-        """Take a unit's service and keys off the machine; its data stays, out of the next one's way."""
-
-    def note_outlived(self, rebuild_id: str) -> None:
-        """Note beside the data that its member belongs to the cluster after this rebuild."""
-
-    def load_absences(self) -> tuple[tuple[MemberId, int], ...]:
-        """Return since when units of members have been missing, as remembered here."""
-
-    def save_absences(self, absences: tuple[tuple[MemberId, int], ...]) -> None:
-        """Remember since when units of members have been missing."""
-
-    def schedule_wake(self, unit: str, after_s: int, reason: str) -> None:
-        """Have this unit run a hook of its own after a while, unless one is due earlier."""
-
-    def sleep(self, seconds: float) -> None:
-        """Let time pass inside a hook, between two tries."""
-
-    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
-        """Write a snapshot of the cluster's data, named by a Unix time, and return its checksum."""
-
-    def prepare_restore(
-        self, wanted: Wanted, storage: Path | None, options: RestoreOptions
-    ) -> RestoreReport:
-        """Make the new data next to the present data, and verify it; nothing stops."""
-
-    def verify_snapshot(self, wanted: Wanted, storage: Path | None, source: Path) -> Proof:
-        """Start a throw-away member on a snapshot; return what it says of its data."""
-
-    def serve_snapshot(
-        self, wanted: Wanted, storage: Path | None, source: Path
-    ) -> AbstractContextManager[Client]:
-        """Run a throw-away member on a snapshot within a block; give a client of it."""
-
-    def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
-        """Make a new snapshot the last of so many in a folder; return its path there."""
-
-    def list_snapshots(self, target: Path) -> tuple[SnapshotEntry, ...]:
-        """Return the snapshots in a folder, scheduled ones too, the newest first."""
-
-    def open_scratch_folder(self) -> AbstractContextManager[Path]:
-        """Return a private temporary folder next to the data."""
-
-    def read_restore(self) -> RestoreReport:
-        """Return how far the last restore on this machine came."""
-
-    def read_revision(self, urls: Sequence[str]) -> int:
-        """Return the revision of the key space, 0 if no member answers."""
-
-    def show_metrics(
-        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
-    ) -> None:
-        """Show what the charm knows at a port of the loopback address, 0 for nowhere."""
-
-    def write_private(self, path: Path, write: Callable[[Path], None]) -> None:
-        """Write a file that only its owner, the login user, can read."""
+    bucket: Bucket
+    folder: str
+    """The application's folder in the bucket."""
+    key: str
+    """The encryption key, or "" for none."""
+    age_s: int
+    """The longest that a change may wait for its upload."""
+    kept: int
+    """The number of snapshots whose changes are kept."""
+    urls: tuple[str, ...]
+    collects: bool = True
+    """False if it only uploads the changes that it has already collected."""
+    branch: str = ""
+    """See `kvbackup.repository.histories`."""
+    cluster_id: int = 0
+    """Another cluster may take over a lost member's address. 0 accepts any."""
+    window_s: int = 0
+    """The recovery window, or 0 for none."""

@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from itertools import pairwise
 
-from etcd_charm.workload.machine.memory import MemoryFile
+from etcd_charm.workload.machine.state import StateStore
 
 SAMPLES_MIN = 100
 """Fewer syncs have no 99th percentile."""
@@ -23,7 +23,7 @@ Buckets = tuple[tuple[float, int], ...]
 """(upper bound in seconds, how many syncs took at most so long), ascending; the last is all."""
 
 
-def measure(file: MemoryFile, metrics: bytes) -> int:
+def measure(file: StateStore, metrics: bytes) -> int:
     """Return how long the engine's syncs take, in milliseconds; 0 while that is unknown."""
     memory = file.load()
     buckets = tuple((float(bound), int(count)) for bound, count in _BUCKET.findall(metrics))

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from itertools import groupby
 
 from etcd_charm.cluster.backups.records import BackupSummary, DrillResult
+from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
 from etcd_charm.workload.machine import host
@@ -199,8 +200,9 @@ def keep_page(paths: Paths, unit: str, port: int, figures: Mapping[str, int]) ->
         except host.ProgramFailed as error:
             listener.unlink()  # the port is not ours: see `read_port`
             raise NeedsOperator(
+                Code.METRICS_UNAVAILABLE,
                 f"no metrics at port {port} of the loopback address, which another program may "
-                "have: choose another metrics-port"
+                "have",
             ) from error
 
     files = {listener: (socket, 0o644), service: (scrape, 0o644)}

@@ -12,8 +12,8 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from etcd_charm.workload.machine import host
-from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
+from etcd_charm.workload.machine.state import StateStore
 
 LOG_LINES = 5000
 COMMANDS: Mapping[str, tuple[str, ...]] = {
@@ -30,8 +30,8 @@ COMMANDS: Mapping[str, tuple[str, ...]] = {
 
 def pack_bundle(paths: Paths, service: str, texts: Mapping[str, str], target: Path) -> None:
     """Write the archive: the given texts, the configuration, and what the commands print."""
-    memory = replace(MemoryFile(paths.memory).load(), restore=None, bucket_asked="")
-    files = {**texts, "memory.json": json.dumps(asdict(memory), indent=1)}
+    memory = replace(StateStore(paths.memory).load(), restore=None, bucket_asked="")
+    files = {**texts, "memory.json": json.dumps(asdict(memory), indent=1, default=str)}
     for name, command in COMMANDS.items():
         files[name] = _run([word.format(service=service) for word in command])
     for path in (paths.config, paths.find_unit_file(service)):

@@ -12,12 +12,13 @@ import uuid
 from contextlib import suppress
 from pathlib import Path
 
+from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.disk import DISK_FULL_INODES, Disk
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import DataState
 from etcd_charm.workload.machine import damage_file, host
-from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import USER, Paths
+from etcd_charm.workload.machine.state import StateStore
 
 DATA = "data"
 COPY = ".data"
@@ -39,9 +40,9 @@ SPACE_PERCENT = 120
 class DataDirectory:
     """The data of this unit's member."""
 
-    def __init__(self, paths: Paths, memory: MemoryFile) -> None:
+    def __init__(self, paths: Paths, memory: StateStore) -> None:
         self._paths = paths
-        self._memory = memory
+        self._store = memory
 
     def choose_home(self, storage: Path | None) -> Path:
         """Return the directory that holds the data: decided once, when there is none yet.
@@ -50,9 +51,9 @@ class DataDirectory:
         member's data. The data is moved there in this unit's turn to restart; see `move`. Storage
         of this very member that comes back under another name is taken at once.
         """
-        home = self._memory.load().home
+        home = self._store.load().home
         if home and storage is not None and Path(home) != storage and self._is_same(storage):
-            self._memory.change(home=str(storage), home_was_mount=storage.is_mount())
+            self._store.change(home=str(storage), home_was_mount=storage.is_mount())
             self._link(storage / DATA)
             return storage
         if home:
@@ -61,7 +62,7 @@ class DataDirectory:
 
     def _is_same(self, storage: Path) -> bool:
         """Whether storage holds this machine's member, and its home of before does not."""
-        home = Path(self._memory.load().home)
+        home = Path(self._store.load().home)
         return self._owns(storage) and self.has_data(storage) and not self.has_data(home)
 
     def _owns(self, storage: Path) -> bool:
@@ -78,20 +79,20 @@ class DataDirectory:
 
     def find_target(self, storage: Path | None) -> Path | None:
         """Return storage to which the data is still to be moved."""
-        home = self._memory.load().home
+        home = self._store.load().home
         if not home or storage is None or Path(home) == storage or not storage.is_dir():
             return None
         return storage if self.has_data(Path(home)) else None
 
-    def choose_target(self, storage: Path | None) -> tuple[Path | None, str]:
+    def choose_target(self, storage: Path | None) -> tuple[Path | None, Condition | None]:
         """Return storage to move the data to, and why attached storage cannot take it."""
         target = self.find_target(storage)
         try:
             if target is not None:
                 self.check_target(target)
         except NeedsOperator as need:
-            return None, str(need)
-        return target, ""
+            return None, need.condition
+        return target, None
 
     def check_target(self, target: Path) -> None:
         """Refuse storage that cannot take the data, before anything stops.
@@ -100,32 +101,34 @@ class DataDirectory:
             NeedsOperator: it is too small, takes no files, or holds data already.
         """
         shutil.rmtree(target / COPY, ignore_errors=True)  # power was lost while it was made
-        if self._memory.load().moving_to == str(target):
+        if self._store.load().moving_to == str(target):
             # Power was lost before the copy counted, and the member may have served since. The storage
             # may have been another unit's meanwhile.
             if self._owns(target):
                 shutil.rmtree(target / DATA, ignore_errors=True)
-            self._memory.change(moving_to="")
+            self._store.change(moving_to="")
         if self.has_data(target):
             raise NeedsOperator(
-                "the attached storage holds data already, and this unit has its own: detach it, "
-                "or empty its folder `data`"
+                Code.STORAGE_NOT_EMPTY,
+                "the attached storage holds data already, and this unit has its own",
             )
-        source = Path(self._memory.load().home) / DATA
+        source = Path(self._store.load().home) / DATA
         size = sum(path.stat().st_size for path in source.rglob("*") if path.is_file())
         needed = size * SPACE_PERCENT // 100
         free = shutil.disk_usage(target).free
         if free < needed:
             raise NeedsOperator(
+                Code.STORAGE_TOO_SMALL,
                 f"the attached storage has {free >> 20} MiB free and the data needs "
-                f"{needed >> 20} MiB: attach larger storage"
+                f"{needed >> 20} MiB",
             )
         try:
             host.ensure_directory(target / COPY, mode=0o700, user=USER, group=USER)
             (target / COPY).rmdir()
         except OSError as error:
             raise NeedsOperator(
-                f"the attached storage takes no files of the user {USER}: {error.strerror}"
+                Code.STORAGE_UNUSABLE,
+                f"the attached storage takes no files of the user {USER}: {error.strerror}",
             ) from error
 
     def move(self, target: Path) -> None:
@@ -136,7 +139,7 @@ class DataDirectory:
         Raises:
             NeedsOperator: the copy is not equal; the data stays where it is.
         """
-        home = Path(self._memory.load().home)
+        home = Path(self._store.load().home)
         fresh = target / COPY
         # No holes: room that the engine has allocated stays its own, and an attached engine of
         # an older release loses a record of the log that ends in one.
@@ -146,17 +149,20 @@ class DataDirectory:
         host.run_program(["sync", "-f", str(fresh)])
         if _hash_tree(home / DATA) != _hash_tree(fresh):
             shutil.rmtree(fresh)
-            raise NeedsOperator("the copy on the storage is not equal: the data stays where it is")
+            raise NeedsOperator(
+                Code.STORAGE_UNUSABLE,
+                "the copy on the storage is not equal: the data stays where it is",
+            )
         if (target / DATA).is_dir():
             shutil.rmtree(target / DATA)  # it holds no data: `check_target` saw to that
-        self._memory.change(moving_to=str(target))
+        self._store.change(moving_to=str(target))
         self.mark(target, (home / MARK_FILE).read_text().strip())
         if (home / OUTLIVED_FILE).is_file():
             host.write_file(target / OUTLIVED_FILE, (home / OUTLIVED_FILE).read_text(), mode=0o644)
         fresh.replace(target / DATA)
         # The memory is on another disk: it must not know of a place that this one forgets.
         host.run_program(["sync", "-f", str(target)])
-        self._memory.change(
+        self._store.change(
             home=str(target),
             former_home=str(home),
             home_was_mount=target.is_mount(),
@@ -166,11 +172,11 @@ class DataDirectory:
 
     def drop_former(self) -> None:
         """Delete the copy that a move left behind."""
-        former = self._memory.load().former_home
+        former = self._store.load().former_home
         if former:
             shutil.rmtree(Path(former) / DATA, ignore_errors=True)
             (Path(former) / MARK_FILE).unlink(missing_ok=True)
-        self._memory.change(former_home="")
+        self._store.change(former_home="")
 
     def read_disk(self, storage: Path | None) -> Disk:
         """Return how full the file system under the data is."""
@@ -214,14 +220,14 @@ class DataDirectory:
         is_attached = home.parent == self._paths.var or (storage is not None and home == storage)
         if not is_attached and self.find_target(storage) is None:
             return DataState.DETACHED
-        if self._memory.load().home_was_mount and not home.is_mount():
+        if self._store.load().home_was_mount and not home.is_mount():
             return DataState.UNMOUNTED
         if not self.has_data(home):
             return DataState.NEW
         if not token:
             return DataState.UNKNOWN
         mark = home / MARK_FILE
-        restore = self._memory.load().restore
+        restore = self._store.load().restore
         ours = {token}
         if restore is not None and restore.former_token == token:
             ours.add(restore.token)
@@ -243,8 +249,9 @@ class DataDirectory:
         writer = next(found, engine)
         if writer != engine:
             raise NeedsOperator(
+                Code.ENGINE_MISMATCH,
                 f"nothing was adopted: the data is of the engine {writer}, not {engine}. Remove this "
-                f"application, and deploy another one with engine={writer} and this storage"
+                f"application, and deploy another one with engine={writer} and this storage",
             )
 
     def create(self, token: str, storage: Path | None) -> Path:
@@ -255,7 +262,7 @@ class DataDirectory:
         data = home / DATA
         damage_file.forget(data)
         host.ensure_directory(data, mode=0o700, user=USER, group=USER)
-        self._memory.change(home=str(home), home_was_mount=home.is_mount())
+        self._store.change(home=str(home), home_was_mount=home.is_mount())
         self.mark(home, token)
         self._link(data)
         return data
@@ -279,20 +286,20 @@ class DataDirectory:
 
         Data that has a home already is linked again, in case power was lost before it was.
         """
-        home = self._memory.load().home
+        home = self._store.load().home
         if home:
             self._link(Path(home) / DATA)
             return
         if storage is None or not self.has_data(storage):
             return
-        self._memory.change(home=str(storage), home_was_mount=storage.is_mount())
+        self._store.change(home=str(storage), home_was_mount=storage.is_mount())
         self.mark(storage, (storage / MARK_FILE).read_text().strip())
         self.link(storage)
 
     def set_aside(self, storage: Path | None = None, *, is_repair: bool = False) -> Path | None:
         """Move the data out of the way and forget where it was; return its new place."""
         aside = self._rename(self.choose_home(storage), REPAIR_SUFFIX if is_repair else "")
-        self._memory.change(
+        self._store.change(
             home="", home_was_mount=False, first_start=None, force_alone=False, started_with=""
         )
         return aside

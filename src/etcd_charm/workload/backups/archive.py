@@ -1,26 +1,23 @@
-"""The part of the workload that deals with the bucket and the archiver. See `Backups` for each method."""
+"""`Archive` on this machine: S3, and the systemd units of the archiver and the backup jobs."""
 
 import hashlib
 import time
 from collections.abc import Sequence
 from dataclasses import astuple
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.interfaces.buckets import TERMS
-from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups import archive_service, schedule
-from etcd_charm.workload.backups.interface import CALL_S, Archiving
+from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.machine import charm_metrics
 from etcd_charm.workload.machine.http_proxy import find_proxy
-from etcd_charm.workload.machine.memory import MemoryFile
 from etcd_charm.workload.machine.paths import Paths
-from etcd_charm.workload.notes import Notes
+from etcd_charm.workload.machine.state import StateStore
 from kvbackup.archiver.report import ArchiveReport
 from kvbackup.storage.bucket import Bucket
 from kvbackup.storage.interface import Storage
-from kvclient import Client
 
 if TYPE_CHECKING:
     from kvbackup.storage.s3 import S3Storage
@@ -30,30 +27,24 @@ GOOD_HOLDS_S = 240
 REFUSED_HOLDS_S = 30
 
 
-class LocalBackups(Notes):
-    """S3, and the systemd units of this machine."""
+class LocalArchive:
+    """See `Archive` for each method."""
 
-    def __init__(self, paths: Paths) -> None:
-        super().__init__(MemoryFile(paths.memory))
+    def __init__(self, paths: Paths, store: StateStore) -> None:
+        self._store = store
         self._paths = paths
 
     def open_store(self, bucket: Bucket) -> Storage:
         return _open_s3(bucket)
 
-    def open_snapshot(self, path: Path) -> IO[bytes]:
-        return path.open("rb")
-
-    def connect(self, urls: Sequence[str], timeout_s: float = CALL_S) -> Client:
-        return Client(urls, tls=Admin(self._paths).tls, timeout_s=timeout_s)
-
     def check_bucket(self, bucket: Bucket) -> str:
-        memory, now_s = self._memory.load(), int(time.time())
+        memory, now_s = self._store.load(), int(time.time())
         asked = hashlib.sha256(repr(astuple(bucket)).encode()).hexdigest()
         holds_s = REFUSED_HOLDS_S if memory.bucket_problem else GOOD_HOLDS_S
         if asked == memory.bucket_asked and 0 <= now_s - memory.bucket_asked_s < holds_s:
             return memory.bucket_problem
         problem = _open_s3(bucket).find_problem()
-        self._memory.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
+        self._store.note(bucket_asked=asked, bucket_asked_s=now_s, bucket_problem=problem)
         return problem
 
     def keep_archiver(self, unit: str, wanted: Archiving) -> None:

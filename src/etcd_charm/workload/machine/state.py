@@ -1,17 +1,18 @@
-"""Persistent state of the charm on one machine: a small JSON file.
+"""The unit's local state, in one JSON file.
 
-It holds no second truth about the cluster. It says what was done here and cannot be seen later:
-with which files the engine was started, which cluster was founded, how to start a member that has
-not been ready yet, and since when units have been missing.
+It holds only what this machine did and cannot observe later. It is never a second source of truth about
+the cluster. Released charms read the same file after a rollback, so keys keep their names and shapes.
 """
 
-import dataclasses
 import json
-from dataclasses import asdict, field, replace
+from collections.abc import Callable
+from dataclasses import asdict, field, fields, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Concatenate, Final, ParamSpec
 
+from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition
 from etcd_charm.cluster.errors import FULL_DISK
+from etcd_charm.cluster.facts import MemberId
 from etcd_charm.cluster.settings import Option
 from etcd_charm.workload.machine import host
 from etcdwire.data_classes import frozen
@@ -34,7 +35,7 @@ class FirstStart:
 
 
 @frozen
-class RestoreMemory:
+class RestoreProgress:
     """How far a restore on this machine is, and what it needs to go on."""
 
     restore_id: str
@@ -52,8 +53,8 @@ class RestoreMemory:
 
 
 @frozen
-class Memory:
-    """The content of the file."""
+class UnitState:
+    """The contents of the file."""
 
     home: str = ""
     """Directory that holds the data: attached storage, or a directory on the root disk."""
@@ -75,9 +76,9 @@ class Memory:
     """What it then answered to requests of the charm's own."""
     founded_token: str = ""
     has_left: bool = False
-    absences: dict[str, int] = field(default_factory=dict)
-    """Hexadecimal member id to seconds."""
-    restore: RestoreMemory | None = None
+    absences: tuple[tuple[MemberId, int], ...] = ()
+    """See `Facts.absent_since_s`."""
+    restore: RestoreProgress | None = None
     serving_url: str = ""
     """Where the engine has listened for clients since its last start."""
     serving_ports: tuple[int, int] = (0, 0)
@@ -100,8 +101,8 @@ class Memory:
     """An operator wants this unit's certificates issued again."""
     issued: str = ""
     """Client certificates that were last issued here, as a databag holds them."""
-    flaws: dict[str, str] = field(default_factory=dict)
-    """What the last reconciliation could not do without the operator, by the name of its code."""
+    errors: tuple[Condition, ...] = ()
+    """What blocked the last reconciliation. Hooks that do not reconcile repeat it in their status."""
     missing_resources: dict[str, int] = field(default_factory=dict)
     """Resources that are not attached, and when Juju last said so."""
     paused: bool = False
@@ -139,53 +140,83 @@ class Memory:
     bucket_problem: str = ""
 
 
-def _encode(memory: Memory) -> str:
-    return json.dumps({"version": VERSION, **asdict(memory)}, indent=1) + "\n"
+def _encode(state: UnitState) -> str:
+    content = {"version": VERSION, **asdict(replace(state, errors=()))}
+    del content["errors"]
+    content["flaws"] = {error.code.name: str(error) for error in state.errors}
+    content["absences"] = {f"{member_id:x}": since_s for member_id, since_s in state.absences}
+    return json.dumps(content, indent=1) + "\n"
 
 
-class MemoryFile:
-    """Reads and replaces the file. Every change is on disk before the next effect."""
+def _decode(text: str) -> UnitState:
+    """Skip the keys and codes of newer charms, so that a rollback works."""
+    content: dict[str, Any] = json.loads(text)
+    known = {entry.name for entry in fields(UnitState)}
+    values: dict[str, Any] = {
+        name: tuple(value) if isinstance(value, list) else value
+        for name, value in content.items()
+        if name in known
+    }
+    first, restore = content.get("first_start"), content.get("restore")
+    absences, errors = content.get("absences", {}).items(), content.get("flaws", {})
+    values["first_start"] = FirstStart(**first) if first else None
+    values["restore"] = RestoreProgress(**restore) if restore else None
+    values["absences"] = tuple(sorted((int(key, 16), since_s) for key, since_s in absences))
+    values["errors"] = tuple(
+        Condition(code, code.level, errors[code.name], retry_after_s=RECHECK_S)
+        for code in Code
+        if code.name in errors
+    )
+    return UnitState(**values)
+
+
+_Fields = ParamSpec("_Fields")
+
+
+def _taking_fields_of(
+    _: Callable[_Fields, UnitState],
+) -> Callable[[Callable[..., None]], Callable[Concatenate["StateStore", _Fields], None]]:
+    """Let the type checker verify a method's keyword arguments against a class's fields."""
+    return lambda method: method
+
+
+class StateStore:
+    """Reads and replaces the file. Every change is on disk when its call returns."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._last = ("{}", UnitState())
+        """The text that was last decoded, and the result. A hook loads some fifty times."""
 
-    def load(self) -> Memory:
-        """Return what is remembered; an absent file is an empty memory.
+    def load(self) -> UnitState:
+        """Return the state. Without a file, every field has its default."""
+        text = self._path.read_text() if self._path.is_file() else "{}"
+        if text != self._last[0]:
+            self._last = (text, _decode(text))
+        return self._last[1]
 
-        What a newer charm remembered is left out, so that there is a way back to this one.
+    def save(self, state: UnitState) -> None:
+        """Replace the whole state."""
+        host.write_file(self._path, _encode(state), mode=0o600)
+
+    @_taking_fields_of(UnitState)
+    def change(self, **changes: Any) -> None:
+        """Replace some fields."""
+        state = self.load()
+        if (changed := replace(state, **changes)) != state:
+            self.save(changed)
+
+    @_taking_fields_of(UnitState)
+    def note(self, **changes: Any) -> None:
+        """Replace fields that a later hook can observe again, unless the disk is full.
+
+        A full disk must not keep a unit from probing the cluster, or from leaving it.
         """
-        if not self._path.is_file():
-            return Memory()
-        fields: dict[str, Any] = json.loads(self._path.read_text())
-        first = fields.pop("first_start", None)
-        restore = fields.pop("restore", None)
-        doors = fields.pop("doors", ())
-        counts = fields.pop("sync_counts", ())
-        ports = fields.pop("serving_ports", (0, 0))
-        binds = fields.pop("serving_binds", ("", ""))
-        addresses = fields.pop("serving_addresses", ())
-        former = fields.pop("former_addresses", ())
-        stopped_for = fields.pop("stopped_for", ())
-        known = {entry.name for entry in dataclasses.fields(Memory)}
-        fields = {name: value for name, value in fields.items() if name in known}
-        return Memory(
-            first_start=FirstStart(**first) if first else None,
-            restore=RestoreMemory(**restore) if restore else None,
-            doors=tuple(doors),
-            sync_counts=tuple(counts),
-            serving_ports=(int(ports[0]), int(ports[1])),
-            serving_binds=(str(binds[0]), str(binds[1])),
-            serving_addresses=tuple(addresses),
-            former_addresses=tuple(former),
-            stopped_for=tuple(stopped_for),
-            **fields,
-        )
-
-    def change(self, **changes: Any) -> Memory:
-        """Replace some fields and return the whole."""
-        memory = replace(self.load(), **changes)
-        host.write_file(self._path, _encode(memory), mode=0o600)
-        return memory
+        try:
+            self.change(**changes)
+        except OSError as error:
+            if error.errno not in FULL_DISK:
+                raise
 
     def demand_room(self) -> None:
         """Raise `OSError` if a change could not be written now."""
@@ -193,14 +224,3 @@ class MemoryFile:
         trial.unlink(missing_ok=True)
         host.write_file(trial, _encode(self.load()), mode=0o600)
         trial.unlink()
-
-    def note(self, **changes: Any) -> None:
-        """Replace fields that a later look finds again, unless the disk takes no files.
-
-        A full disk must keep nobody from looking at the cluster, or from leaving it.
-        """
-        try:
-            self.change(**changes)
-        except OSError as error:
-            if error.errno not in FULL_DISK:
-                raise

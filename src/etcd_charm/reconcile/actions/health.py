@@ -1,0 +1,59 @@
+"""Actions that report the state of the unit and the cluster."""
+
+import json
+
+import ops
+
+from etcd_charm.cluster import status
+from etcd_charm.cluster.conditions import Condition, Level
+from etcd_charm.cluster.facts import name_member
+from etcd_charm.cluster.plan import decide
+from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
+
+
+def check_health(context: ActionContext, event: ops.ActionEvent) -> None:
+    juju, facts = context.probe()
+    context.reconciler.keep_observation(juju, facts)
+    report = status.describe_service(facts, decide(facts))
+    lines, failing = [], set(map(name_member, facts.internal_errors))
+    for member in facts.view.members if facts.view else ():
+        word = "without room to write" if member.is_full else "healthy"
+        word = "answering with internal errors" if member.name in failing else word
+        word = word if member.takes_part else status.CUT_OFF
+        word = word if member.is_reachable else "unreachable"
+        role = " (learner)" if member.is_learner else ""
+        urls = ",".join(member.client_urls) or "no client address yet"
+        lines.append(f"member {member.member_id:x} {member.name} is {word}{role}: {urls}")
+    is_healthy = report.level is Level.ACTIVE
+    message = report.message.removeprefix("(leader) ")
+    lines.append(message)
+    event.set_results({"output": "\n".join(lines), "healthy": str(is_healthy).lower()})
+    if not is_healthy:
+        raise ActionRefused(message)
+
+
+def list_conditions(context: ActionContext, event: ops.ActionEvent) -> None:
+    reconciler = context.reconciler
+    reports = {"unit": reconciler.describe()}
+    if context.charm.unit.is_leader() and (whole := reconciler.describe_app()):
+        reports["app"] = whole
+    rows = {
+        scope: [_describe_condition(condition) for condition in report.conditions]
+        for scope, report in reports.items()
+    }
+    texts = {scope: "\n".join(map(_format_condition, rows[scope])) for scope in rows}
+    event.set_results({**texts, "json": json.dumps(rows)})
+
+
+def _describe_condition(condition: Condition) -> dict[str, str]:
+    return {
+        "code": str(condition.code),
+        "level": condition.level.value,
+        "message": condition.message,
+        "remedy": condition.remedy or condition.code.general_remedy,
+    }
+
+
+def _format_condition(row: dict[str, str]) -> str:
+    line = f"{row['level']} [{row['code']}] {row['message']}"
+    return f"{line}\n  {row['remedy']}" if row["remedy"] else line

@@ -1,0 +1,264 @@
+"""Actions that start a member from a snapshot: verify-snapshot and restore."""
+
+import secrets
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import ops
+
+from etcd_charm.cluster.errors import Retry
+from etcd_charm.cluster.facts import (
+    Access,
+    DataState,
+    Facts,
+    Restore,
+    RestoreState,
+)
+from etcd_charm.cluster.interfaces.access import list_role_changes
+from etcd_charm.cluster.members.restore import SWAPPED, cancel, find_seen_revision, read_state
+from etcd_charm.cluster.plan import UNUSABLE
+from etcd_charm.cluster.steps import GiveUpRestore
+from etcd_charm.reconcile.actions.archives import Past
+from etcd_charm.reconcile.actions.context import (
+    HOME,
+    ActionContext,
+    ActionRefused,
+    add_warnings,
+    limit_lines,
+)
+from etcd_charm.reconcile.actions.params import PointParams, path_field
+from etcd_charm.reconcile.gather import JujuFacts
+from etcd_charm.reconcile.loop import make_token
+from etcd_charm.reconcile.relations import bags
+from etcd_charm.reconcile.relations.backups import (
+    find_key_error,
+)
+from etcd_charm.reconcile.resources import fetch_resource
+from etcd_charm.workload.backups.room import open_sparing
+from etcd_charm.workload.engines.interface import (
+    RestoreOptions,
+    RestoreReport,
+)
+from kvbackup.storage.encrypted import is_encrypted
+
+TAKES_WRITES = "with the restored data this cluster takes writes, and follows no other one"
+ROLES_CHANGE = (
+    "the snapshot has other users or roles. Create and grant again those that you still need:"
+)
+V2_LEFT = (
+    "the snapshot's keys of v2 are not restored, because v2 is not served: see the option enable-v2, "
+    "then restore again. They are in {}"
+)
+
+
+@dataclass
+class SourceParams(PointParams):
+    """Which snapshot to use. Without any parameter it is the resource `snapshot`."""
+
+    path: Path | None = path_field()
+
+
+@dataclass
+class RestoreParams(SourceParams):
+    target: Path = path_field(HOME)
+    skip_backup: bool = False
+    allow_revision_rollback: bool = False
+    cancel: bool = False
+
+
+def verify_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
+    """Start a throw-away member on a snapshot: it has to serve."""
+    params = event.load_params(SourceParams)
+    juju, _ = context.observe()
+    wanted = juju.describe_wanted()
+    if wanted is None:
+        raise ActionRefused("the unit is not set up yet: wait until it is active")
+    with _find_source(context, event, params) as (source, warning):
+        context.reconciler.adopt_options(juju)
+        proof = context.workload.snapshots.verify_snapshot(wanted, juju.storage, source)
+    add_warnings(event, warning)
+    name = params.time or params.revision or params.id or source
+    event.set_results({"output": f"a member serves from {name}", "revision": str(proof.revision)})
+
+
+def restore(context: ActionContext, event: ops.ActionEvent) -> None:
+    """Prepare and prove the new data here, then have all units take part in the swap."""
+    juju, facts = context.observe()
+    bag = context.lead(juju)
+    params = event.load_params(RestoreParams)
+    if params.cancel:
+        _cancel_restore(context, event, facts, bag)
+        return
+    if facts.record.rebuild is not None:
+        raise ActionRefused("a rebuild is under way")
+    if facts.record.restore is not None:
+        raise ActionRefused(
+            f"{facts.record.restore.unit} restores already: cancel=true gives it up"
+        )
+    if facts.engine.is_swap_unrecorded:  # only its record tells that the data is ours
+        raise ActionRefused("a restore was cut short and is being ended: try again shortly")
+    wanted = juju.describe_wanted()
+    if wanted is None or juju.record.claim is None:
+        raise ActionRefused("the unit is not set up yet: wait until it is active")
+    if facts.engine.data is DataState.FOREIGN or facts.engine.data in UNUSABLE:
+        raise ActionRefused("the storage is not this cluster's, or is not there: see juju status")
+    if facts.engine.is_paused:
+        raise ActionRefused("this unit is paused: run the action resume first")
+    order = Restore(secrets.token_hex(4), juju.unit, make_token(), gathers=True)
+    # Its time counts from when all is ready: to prepare large data takes long.
+    with _find_source(context, event, params) as (source, warning):
+        options = _read_restore_options(params, facts, order, source)
+        context.reconciler.adopt_options(juju)
+        report = context.workload.snapshots.prepare_restore(wanted, juju.storage, options)
+    changes = _describe_role_changes(context, facts, report)
+    event.log(f"the snapshot is good: revision {report.revision}; stopping the members")
+    order = replace(order, ordered_s=int(time.time()))
+    bags.write(bag, {bags.RESTORE: bags.encode_restore(order), bags.RESTORE_FAILURE: ""})
+    # Now, because the restored member may be lost before a hook has asked it.
+    bags.write(bag, {bags.REVISION: str(max(report.revision, find_seen_revision(facts)))})
+    obstacle = context.reconcile()
+    if obstacle:
+        # What cannot begin now must not begin hours later.
+        context.reconciler.withdraw_restore(obstacle)
+        if not bag.get(bags.RESTORE):
+            bags.write(bag, {bags.RESTORE_FAILURE: ""})
+            raise ActionRefused(f"nothing was restored: {obstacle}")
+    _say_restored(context, event, juju, order, report.revision)
+    v2_left = V2_LEFT.format(report.v2_left) if report.v2_left else ""
+    took_no_writes = facts.view and (facts.view.standby or facts.view.is_fenced)
+    add_warnings(event, warning, v2_left, TAKES_WRITES if took_no_writes else "", changes)
+
+
+def _describe_role_changes(context: ActionContext, facts: Facts, report: RestoreReport) -> str:
+    """Return whose access the restored data changes. Without a quorum, go by the certificates."""
+    if report.roles is None or not facts.settings.has_auth:
+        return ""
+    after = report.roles
+    try:
+        before = context.read_roles(facts)
+    except Retry:
+        before = {**after, **{user.name: [user.role] for user in facts.clients.users}}
+    lines = list_role_changes(before, after)
+    return limit_lines([ROLES_CHANGE, *lines]) if lines else ""
+
+
+def _read_restore_options(
+    params: RestoreParams, facts: Facts, order: Restore, source: Path
+) -> RestoreOptions:
+    if not source.is_file():
+        raise ActionRefused(f"there is no file {source}")
+    return RestoreOptions(
+        restore_id=order.restore_id,
+        token=order.token,
+        source=source,
+        target=params.target,
+        keeps_backup=not params.skip_backup,
+        allows_rollback=params.allow_revision_rollback,
+        seen_revision=find_seen_revision(facts),
+        access=Access(facts.settings.has_auth, facts.clients.users, facts.clients.users_gone),
+    )
+
+
+def _say_restored(
+    context: ActionContext, event: ops.ActionEvent, juju: JujuFacts, order: Restore, revision: int
+) -> None:
+    done = context.workload.snapshots.read_restore()
+    if done.state is RestoreState.FAILED:
+        raise ActionRefused(f"{done.problem}; the former data is back")
+    is_done = done.state is RestoreState.RESTORED
+    results: dict[str, object] = {
+        "restore": {
+            "id": order.restore_id,
+            "state": "restored" if is_done else "started",
+            "revision": str(revision),
+        }
+    }
+    if done.backup is not None:
+        results["backup"] = {"path": str(done.backup)}
+    if len(juju.units) > 1:
+        results["message"] = "the other members stop and join again: see juju status"
+    event.set_results(results)
+
+
+def _cancel_restore(
+    context: ActionContext, event: ops.ActionEvent, facts: Facts, bag: ops.RelationDataContent
+) -> None:
+    order = facts.record.restore
+    if order is None and facts.record.restore_failure:
+        bags.write(bag, {bags.RESTORE_FAILURE: ""})
+        event.set_results({"output": "the status names the failed restore no more"})
+        return
+    if order is None:
+        raise ActionRefused("there is no restore under way")
+    state = read_state(facts, order)
+    if state == RestoreState.RESTORED.value:
+        raise ActionRefused("the restored data serves already: restore another snapshot instead")
+    if state == SWAPPED:
+        raise ActionRefused(f"{order.unit} is starting on the restored data: see juju status")
+    rest = cancel(facts, order)
+    bag[bags.RESTORE] = bags.encode_restore(rest) if rest else ""
+    if order.unit == facts.unit:
+        with suppress(OSError):  # a full disk keeps what was prepared, until the next restore
+            step = GiveUpRestore(order.restore_id, "it was cancelled")
+            context.workload.service.execute(step, None)
+    context.reconciler.wake("the restore was cancelled")
+    text = "the members start again on the data that they have"
+    if rest is not None:
+        text = (
+            f"{order.unit} is asked to give up, and does unless it has the restored data already: "
+            f"see juju status. If its machine is lost: juju remove-unit --force {order.unit}"
+        )
+    event.set_results({"output": text})
+
+
+@contextmanager
+def _find_source(
+    context: ActionContext, event: ops.ActionEvent, params: SourceParams
+) -> Iterator[tuple[Path, str]]:
+    """Give the snapshot that an action is about, and any warning; one from the bucket goes again."""
+    file, snapshot_id = params.path, params.id
+    if params.time or params.revision:
+        if file is not None:
+            raise ActionRefused("path= is one snapshot, without the changes that follow it")
+        past, point = Past(context.charm, context.workload, event.log), params.point
+        with past.fetch(past.choose(point), point) as fetched:
+            yield fetched.snapshot, fetched.warning
+        return
+    if not snapshot_id:
+        yield (
+            file
+            or _fetch_snapshot(
+                context,
+            ),
+            "",
+        )
+        return
+    if file is not None:
+        raise ActionRefused("say either path= or id=")
+    # A renamed one may be encrypted as well; one that is not needs no usable key.
+    reads_key = is_encrypted(snapshot_id) or not find_key_error(context.charm)
+    repository = Past(context.charm, context.workload, event.log).open(reads_key=reads_key)
+    if repository is None:
+        raise ActionRefused("id= is for snapshots in a bucket: relate s3-parameters first")
+    with context.workload.snapshots.open_scratch_folder() as folder:
+        source = folder / "snapshot.tar.gz"
+        try:
+            with open_sparing(source) as stream:
+                repository.fetch_snapshot(snapshot_id, stream)
+        except OSError as error:
+            raise ActionRefused(
+                f"no room for {snapshot_id} at {folder}: {error.strerror}"
+            ) from error
+        yield source, ""
+
+
+def _fetch_snapshot(context: ActionContext) -> Path:
+    source = fetch_resource(context.charm.model, "snapshot")
+    if source is None:
+        raise ActionRefused("attach the resource `snapshot` first, or name a file with path=")
+    if source.stat().st_size == 0:
+        raise ActionRefused("the resource `snapshot` is empty: attach a snapshot to it")
+    return source
