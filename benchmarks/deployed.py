@@ -25,6 +25,7 @@ def list_flags(authority: Authority, engine: str) -> list[str]:
     certificate, key = authority.issue("peer")
     return [
         "--client-cert-auth", f"--trusted-ca-file={authority.path}",
+        "--bcrypt-cost=4",  # only the benchmark itself logs in, between rounds
         "--peer-client-cert-auth", f"--peer-trusted-ca-file={authority.path}",
         f"--peer-cert-file={certificate}", f"--peer-key-file={key}",
         *(["--workers=1"] if engine == "raftkv" else []),

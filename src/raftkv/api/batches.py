@@ -9,6 +9,8 @@ from __future__ import annotations
 import enum
 import time
 from collections.abc import Iterable
+from itertools import groupby, starmap
+from operator import itemgetter
 from typing import Final, Protocol
 
 from etcdwire.errors import AUTH_OLD_REVISION, ApiError
@@ -37,6 +39,7 @@ Item = tuple[int, int, int, bytes, UsualTxn | None]
 
 The message is valid and within the limits. That of a put or a range begins with a key below 128 bytes.
 """
+_CLIENT_OF: Final = itemgetter(0, 1)
 
 
 class Shape(enum.Enum):
@@ -89,13 +92,15 @@ def call_batch(host: Host, carrier: Carrier, shape: Shape, items: Iterable[Item]
     elif shape is Shape.LOCAL_READ:
         _Reads(batch, calls).ready()
     else:
-        host.propose_all([call.command for call in calls], calls)
+        commands = [client.prefix + message for client, _, message in calls]
+        host.propose_all(commands, list(starmap(_Call, calls)))
 
 
 class _Client:
     """What the calls of one connection with the same metadata have in common."""
 
     __slots__ = (
+        "batch",
         "connection",
         "dispatcher",
         "is_admitted",
@@ -108,10 +113,10 @@ class _Client:
 
     def __init__(self, batch: _Batch, connection: int, slot: int) -> None:
         host = batch.host
-        self.connection = connection
+        self.batch, self.connection = batch, connection
         self.dispatcher, self.metadata = batch.carrier.find_client(connection, slot)
         self.is_admitted = batch.is_admitted
-        self.prefix = PUT_COMMAND if batch.shape is Shape.PUT else TXN_COMMAND
+        self.prefix = batch.prefix
         """Of the commands of its writes."""
         self.rights: Rights | None = None
         """None if it may do everything."""
@@ -126,11 +131,16 @@ class _Client:
                 self.is_admitted = False
 
 
+_Request = tuple[_Client, int, bytes]
+"""Whose call it is, its number, and its message."""
+
+
 class _Batch:
     """What all calls of a batch have in common."""
 
     def __init__(self, host: Host, carrier: Carrier, shape: Shape) -> None:
-        self.host, self.carrier, self.shape = host, carrier, shape
+        self.host, self.carrier = host, carrier
+        self.prefix = PUT_COMMAND if shape is Shape.PUT else TXN_COMMAND
         self.method: Unary = UNARY_BY_PATH[_PATHS[shape]]
         self.counter = host.metrics.methods[self.method.path]
         self.sink = sink = host.audit
@@ -146,30 +156,26 @@ class _Batch:
         is_plain = not is_logged_alone and self.counter.handling is None
         self.is_admitted = is_open and is_plain and host.leader_id != NO_MEMBER
 
-    def admit(self, items: Iterable[Item]) -> list[_Call]:
+    def admit(self, items: Iterable[Item]) -> list[_Request]:
         """Count the calls, and return those that stay together; the others are served alone."""
-        clients: dict[tuple[int, int], _Client] = {}
-        calls: list[_Call] = []
-        counter, is_write, size = self.counter, self.is_write, 0
-        for connection, slot, request, message, txn in items:
-            client = clients.get((connection, slot))
-            if client is None:
-                client = clients[connection, slot] = _Client(self, connection, slot)
-            call = _Call(self, client, request, message)
-            rights = client.rights
-            if (
-                not client.is_admitted
-                or counter.to_time
-                or (rights is not None and not self._is_allowed(rights, message, txn))
-            ):
-                call.serve_alone(client.dispatcher.count(self.method.path, len(message)))
-                continue
-            if is_write:
-                call.command = client.prefix + message
+        calls: list[_Request] = []
+        counter, size = self.counter, 0
+        for (connection, slot), some in groupby(items, _CLIENT_OF):
+            client = _Client(self, connection, slot)
+            is_admitted, rights = client.is_admitted, client.rights
+            for _, _, request, message, txn in some:
+                if (
+                    not is_admitted
+                    or counter.to_time
+                    or (rights is not None and not self._is_allowed(rights, message, txn))
+                ):
+                    outcome = client.dispatcher.count(self.method.path, len(message))
+                    _Call(client, request, message).serve_alone(outcome)
+                    continue
                 if txn is not None:
                     expect_usual_txn(self.host, TXN_COMMAND + message, txn)
-            size += len(message)
-            calls.append(call)
+                size += len(message)
+                calls.append((client, request, message))
         counter.started += len(calls)
         counter.received_bytes += size
         return calls
@@ -188,18 +194,17 @@ def _key_of(message: bytes) -> bytes:
 class _Call:
     """One call: the waiter of its write (``ResultWaiter``), or a ``Call`` that is served alone."""
 
-    __slots__ = ("_batch", "_outcome", "client", "command", "message", "request")
+    __slots__ = ("_outcome", "client", "message", "request")
     identity: Final = None
-    command: bytes
 
-    def __init__(self, batch: _Batch, client: _Client, request: int, message: bytes) -> None:
-        self._batch = batch
+    def __init__(self, client: _Client, request: int, message: bytes) -> None:
         self.client = client
         self.request = request
         self.message = message
 
     def applied(self, result: object) -> None:
-        batch, client = self._batch, self.client
+        client = self.client
+        batch = client.batch
         if type(result) is tuple:
             revision, body = result
             if batch.sink is not None:
@@ -220,7 +225,7 @@ class _Call:
         self._end(error_of(rejection))
 
     def _end(self, error: ApiError) -> None:
-        batch = self._batch
+        batch = self.client.batch
         if batch.sink is not None and batch.is_write:
             audit_failed_put(batch.sink, self.message, self.client.sender, batch.began_s, error)
         self._outcome: Outcome = batch.counter
@@ -230,7 +235,7 @@ class _Call:
         """Pass this call, which is counted as started, to the dispatcher."""
         self._outcome = outcome
         client = self.client
-        client.dispatcher.call(self._batch.method, client.metadata, self, self.message)
+        client.dispatcher.call(client.batch.method, client.metadata, self, self.message)
 
     def on_close(self, callback: object) -> None:
         """None of these calls waits for others."""
@@ -240,11 +245,11 @@ class _Call:
 
     def ok(self, body: bytes) -> None:
         self._outcome.succeed(len(body))
-        self._batch.carrier.answer_whole(self.client.connection, self.request, body)
+        self.client.batch.carrier.answer_whole(self.client.connection, self.request, body)
 
     def fail(self, error: ApiError) -> None:
         self._outcome.fail(error.code)
-        self._batch.carrier.refuse(self.client.connection, self.request, error)
+        self.client.batch.carrier.refuse(self.client.connection, self.request, error)
 
 
 class _Reads:
@@ -252,7 +257,7 @@ class _Reads:
 
     __slots__ = ("_batch", "_calls")
 
-    def __init__(self, batch: _Batch, calls: list[_Call]) -> None:
+    def __init__(self, batch: _Batch, calls: list[_Request]) -> None:
         self._batch = batch
         self._calls = calls
 
@@ -260,20 +265,20 @@ class _Reads:
         batch = self._batch
         kv, auth = batch.host.machine.kv, batch.host.machine.auth
         if batch.auth != (auth, auth.revision, auth.enabled) or find_stale_refusal(batch.host):
-            for call in self._calls:
+            for call in starmap(_Call, self._calls):
                 call.serve_alone(batch.counter)
             return
         rows: list[int | bytes | None] = []
         latest, size = kv.latest, 0
-        for call in self._calls:
-            message = call.message
+        for client, request, message in self._calls:
             row = latest(message[2 : 2 + message[1]])
-            rows += (call.client.connection, call.request, row)
-            size += len(row or b"")
+            rows += (client.connection, request, row)
+            if row is not None:
+                size += len(row)
         batch.counter.ok += len(self._calls)
         batch.counter.sent_bytes += _HEADER_BYTES * len(self._calls) + size
         batch.carrier.answer_reads(kv.revision, rows)
 
     def rejected(self, rejection: Rejected) -> None:
-        for call in self._calls:
+        for call in starmap(_Call, self._calls):
             call.rejected(rejection)
