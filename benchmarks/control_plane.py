@@ -59,7 +59,7 @@ class ControlPlane:
             "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none",
             f"--tls-cert-file={certificate}", f"--tls-private-key-file={key}",
             f"--token-auth-file={tokens}", "--service-cluster-ip-range=10.96.0.0/24",
-            "--service-account-issuer=bench", f"--service-account-key-file={key}",
+            "--service-account-issuer=bench", f"--service-account-key-file={certificate}",
             f"--service-account-signing-key-file={key}",
         ]  # fmt: skip
 
