@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from etcdwire.messages import RangeRequest
 from etcdwire.own_services import standby as api
 from kvclient import RequestError
 from tests.integration.daemon.test_damage import use_release
@@ -133,4 +134,4 @@ def test_a_new_leader_leaves_revisions_to_watches_that_resume(tmp_path):
         cluster.lead_anew(cluster.members[0])
         client.put(b"brief", b"", lease=client.lease_grant(2).lease_id)
         wait_for(lambda: client.get(b"brief") is None, 20, "the leader has done its chores")
-        assert client.get(b"k", revision=5) == b"3"
+        assert client.range(RangeRequest(b"k", revision=5)).kvs[0].value == b"3"
