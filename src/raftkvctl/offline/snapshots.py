@@ -40,13 +40,16 @@ def add_commands(
     command.set_defaults(run=_snapshot_save)
     _add_repository_commands(inner, common)
     command = inner.add_parser(
-        "status", help="hash, revision and size of a file", parents=[common], allow_abbrev=False
+        "status",
+        help="print a snapshot's hash, revision and size",
+        parents=[common],
+        allow_abbrev=False,
     )
     command.add_argument("file", type=Path)
     command.set_defaults(run=_snapshot_status)
     command = inner.add_parser(
         "restore",
-        help="restore a file or a repository into the data directory of a new member",
+        help="restore a snapshot or a repository into a new data directory",
         parents=[common],
         allow_abbrev=False,
     )
@@ -55,7 +58,7 @@ def add_commands(
     command.set_defaults(run=_snapshot_restore)
     command = inner.add_parser(
         "replay",
-        help="write a snapshot with later changes as a new one, for etcd's own tools too",
+        help="apply archived changes to a snapshot, and write a new one that etcd can read too",
         parents=[common],
         allow_abbrev=False,
     )
@@ -77,7 +80,7 @@ def _add_save_flags(command: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     add(
         "--recovery-window", default=None, metavar="30d",
-        help="the same, and keep all that a restore to any time in this window needs",
+        help="also keep what a restore to any time in this window needs",
     )  # fmt: skip
 
 
@@ -92,7 +95,7 @@ def _add_repository_commands(
     add_key_flags(command)
     command.set_defaults(run=_snapshot_list)
     command = inner.add_parser(
-        "verify", help="read and check all that a restore would read", parents=[common],
+        "verify", help="check every file that a restore would read", parents=[common],
         allow_abbrev=False,
     )  # fmt: skip
     _add_source(command)
@@ -132,7 +135,7 @@ def _add_restore_flags(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--skip-hash-check",
         action="store_true",
-        help="for a database file that was copied, not saved",
+        help="accept a file without a hash, such as a copied database",
     )
     command.add_argument(
         "--bump-revision", type=int, default=0, metavar="N", help="raise all revisions by N"
@@ -149,7 +152,7 @@ def _add_hashkv(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     command = commands.add_parser(
-        "hashkv", help="hash of the history in a snapshot file", parents=[common],
+        "hashkv", help="print the hash of a snapshot's key history", parents=[common],
         allow_abbrev=False,
     )  # fmt: skip
     command.add_argument("file", type=Path)

@@ -20,7 +20,7 @@ def add_flags(command: argparse.ArgumentParser) -> None:
     add = command.add_argument
     add(
         "--changes", type=Path, default=None, metavar="DIR",
-        help="continue with the changes that `archive` keeps in this folder",
+        help="apply the changes from this `archive` directory",
     )  # fmt: skip
     add("--to-revision", type=int, default=0, metavar="N", help="the last change to replay")
     add(

@@ -28,25 +28,25 @@ def add_commands(
     """Declare ``archive``."""
     command = commands.add_parser(
         "archive",
-        help="keep every change in a folder or a repository, for `snapshot restore`",
+        help="archive every change to a directory or repository, for `snapshot restore`",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
     add("folder", type=parse_source, help="or the URL of a repository: s3://… or file://…")
-    add("--age", default="10s", metavar="10s", help="how old a change may be before it is kept")
+    add("--age", default="10s", metavar="10s", help="maximum delay before a change is archived")
     add(
         "--rev", type=int, default=0, metavar="N",
-        help="begin with the changes of this revision; default: with the next one",
+        help="first revision to archive; default: the next one",
     )  # fmt: skip
     add(
         "--verify", action="store_true",
-        help="only read the folder: name gaps and damage, and which snapshots reach its end",
+        help="check the archive for gaps and damage, and which snapshots it can continue",
     )  # fmt: skip
-    add("snapshots", type=Path, nargs="*", help="with --verify: files of `snapshot save`")
+    add("snapshots", type=Path, nargs="*", help="snapshot files to check with --verify")
     add(
         "--metrics-file", type=Path, default=None, metavar="FILE",
-        help="say here how far the archive is, for the textfile collector of Prometheus",
+        help="write progress metrics to this file, for Prometheus' textfile collector",
     )  # fmt: skip
     add_key_flags(command, writes=True)
     command.set_defaults(run=_archive)

@@ -46,30 +46,30 @@ def add_commands(
     """Declare ``revert``."""
     command = commands.add_parser(
         "revert",
-        help="write the state that keys had at an earlier revision back",
+        help="restore keys to an earlier revision",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
     add("key")
     add("--prefix", action="store_true", help="all keys with this prefix")
-    add("--to-revision", type=int, default=0, metavar="N", help="the state to go back to")
+    add("--to-revision", type=int, default=0, metavar="N", help="revision to restore")
     add(
         "--to-time", default=None, metavar="TIME",
-        help="the same by time: what was there when this second began, UTC unless it has an offset",
+        help="restore the state at the start of this second; UTC unless it has an offset",
     )  # fmt: skip
     add(
         "--changes", type=Path, default=None, metavar="DIR",
-        help="the folder that `archive` writes, for what is compacted",
+        help="directory from `archive`, for compacted revisions",
     )  # fmt: skip
     add_backup_flags(command)
     add("--dry-run", action="store_true", help="only show what would change")
-    add("--yes", "-y", action="store_true", help="do not ask")
-    add("--verbose", "-v", action="store_true", help="list every key, however many there are")
+    add("--yes", "-y", action="store_true", help="do not ask for confirmation")
+    add("--verbose", "-v", action="store_true", help="list every key")
     add(
         "--ignore-lease",
         action="store_true",
-        help="write keys whose lease has ended without a lease",
+        help="if a key's lease has ended, write it without one",
     )
     add(
         "--max-txn-ops", type=int, default=TXN_OPERATIONS_MAX, metavar="N",
