@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -23,6 +22,7 @@ from raftkv.snapshot.replay import Continuation, follow, merge_leases
 from raftkv.snapshot.source import database_bytes
 from raftkv.store.mvcc import REVISION_END
 
+_SLICE_BYTES: Final = 16 << 20
 _SLICE: Final = 1000
 REVISION_MAX: Final = REVISION_END // 2
 """A restored store is raised no further, so that as many revisions are left."""
@@ -79,7 +79,7 @@ def import_file(
                 raise DamagedDatabaseError(f"{path}: no bucket 'key': not a snapshot of etcd")
             leased: dict[bytes, int] = {}
             rows = _rows(database, found, continuation, leased)
-            while some := list(islice(rows, _SLICE)):
+            while some := _take_slice(rows):
                 environment.append_rows(Table.ROWS, some)
                 tell(found.rows_count)
             _read_meta(database, found)
@@ -122,6 +122,16 @@ def _check_bump(path: Path, revision: int, bump: int) -> None:
             f"{path}: its revision cannot be raised by {bump}, as a restored store has at most "
             f"{REVISION_MAX}; a billion is enough for nearly every cluster"
         )
+
+
+def _take_slice(rows: Iterator[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    some, size_bytes = [], 0
+    for row in rows:
+        some.append(row)
+        size_bytes += len(row[1])
+        if len(some) >= _SLICE or size_bytes >= _SLICE_BYTES:
+            break
+    return some
 
 
 def _write_sliced(environment: RowWriter, rows: Iterator[RowWrite]) -> None:
