@@ -18,6 +18,7 @@ from raftkvctl import printing
 from raftkvctl.grammar import Commands
 from raftkvctl.keys import requests
 from raftkvctl.options import Options, UsageError, connect, describe_version
+from raftkvctl.past.backup_flags import add_get_flags
 
 Command = Callable[[Options, argparse.Namespace], int]
 
@@ -85,7 +86,9 @@ def _add_own_commands(
         return command
 
     requests.add_arguments("put", add("put", _put, "write a key"))
-    requests.add_arguments("get", add("get", _get, "read a key or a range"))
+    command = add("get", _get, "read a key or a range")
+    requests.add_arguments("get", command)
+    add_get_flags(command)
     requests.add_arguments("del", add("del", _delete, "delete a key or a range"))
     command = add("txn", _txn, "run a transaction read from standard input")
     command.add_argument(
@@ -130,11 +133,16 @@ def _get(options: Options, arguments: argparse.Namespace) -> int:
         printing.require_simple("print-value-only")
     if arguments.count_only and options.output in ("simple", "table"):
         raise UsageError("--count-only is only for `--write-out=fields` and `--write-out=json`")
-    with connect(options) as client:
-        if arguments.stream:
-            answer = _get_streamed(client, request)
-        else:
-            answer = client.call(b"/etcdserverpb.KV/Range", request, m.RangeResponse)
+    if arguments.backup is not None or arguments.time is not None:
+        from raftkvctl.past.backup_keys import read_range  # noqa: PLC0415 - takes a while
+
+        answer = read_range(arguments, request)
+    else:
+        with connect(options) as client:
+            if arguments.stream:
+                answer = _get_streamed(client, request)
+            else:
+                answer = client.call(b"/etcdserverpb.KV/Range", request, m.RangeResponse)
     printing.show(
         options,
         answer,

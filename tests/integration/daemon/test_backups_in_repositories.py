@@ -224,6 +224,7 @@ def test_an_encrypted_repository_restores_any_time_with_the_key_alone(operator):
         )
         assert (client.get("app/b"), client.get("other")) == (b"good", b"stays")
         operator.run("snapshot", "replay", saved, "plain.db")
+        assert operator.run("get", "app/a", "--backup", "plain.db") == "app/a\nsecret value\n"
         operator.run("revert", "app/", "--prefix", "--backup", "plain.db", "-y")
         assert (client.get("app/a"), client.get("app/b")) == (b"secret value", None)
 
