@@ -5,6 +5,7 @@ import yaml
 from ops import testing
 
 from etcd_charm.reconcile.actions.context import say_parameter
+from etcd_charm.reconcile.actions.reverting import RevertParams
 from tests.unit.etcd_charm.conftest import DECLARED, ROOT
 from tests.unit.etcd_charm.test_operations import with_three
 
@@ -45,6 +46,10 @@ def test_a_number_that_has_lost_its_digits_is_refused(bench, value):
     b, state = with_three(bench)
     with pytest.raises(testing.ActionFailed, match="type it in both quotes, member="):
         b.run(b.context.on.action("defrag", params={"member": value}), state)
+
+
+def test_a_prefix_keeps_its_spaces():
+    assert RevertParams(prefix="app ").prefix == "app "
 
 
 def test_the_schema_takes_what_juju_sends():

@@ -45,6 +45,11 @@ def text_field(default: str = "") -> Any:
     return _declare(default, _parse_text)
 
 
+def key_field() -> Any:
+    """Declare a key or a prefix. Unlike text, it keeps leading and trailing spaces."""
+    return _declare("", lambda name, value: _parse_text(name, value) and str(value))
+
+
 def path_field(default: Path | None = None) -> Any:
     """Declare an absolute path."""
     return _declare(default, _parse_path)

@@ -20,7 +20,7 @@ from etcd_charm.reconcile.actions.context import (
 )
 from etcd_charm.reconcile.actions.params import (
     PointParams,
-    text_field,
+    key_field,
 )
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations.backups import find_relation
@@ -42,7 +42,7 @@ LISTED_MAX: Final = 200
 
 @dataclass
 class RevertParams(PointParams):
-    prefix: str = text_field()
+    prefix: str = key_field()
     apply: bool = False
     ignore_lease: bool = False
 
