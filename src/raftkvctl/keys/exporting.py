@@ -34,6 +34,8 @@ def add_commands(
     command.add_argument(
         "--rev", type=int, default=0, metavar="N", help="export this revision, not the latest"
     )
+    # People type it as they do with `get`.
+    command.add_argument("--prefix", dest="_", action="store_true", help=argparse.SUPPRESS)
     command.set_defaults(run=_export)
 
 

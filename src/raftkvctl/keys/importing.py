@@ -71,6 +71,10 @@ def _run(options: Options, arguments: argparse.Namespace) -> int:
         printing.refuse(options.output)
     if arguments.max_txn_ops < 1:
         raise UsageError(f"--max-txn-ops={arguments.max_txn_ops} is too small: the least is 1")
+    if arguments.file != "-":
+        Path(arguments.file).stat()  # report a missing file first
+    if arguments.prefix.endswith("/") and (dest := arguments.dest_prefix) and dest[-1] != "/":
+        print(f"Warning: --prefix ends with /, but --dest-prefix {dest} does not", file=sys.stderr)
     if not (arguments.yes or arguments.dry_run or (arguments.file != "-" and sys.stdin.isatty())):
         raise UsageError("cannot ask for confirmation here: add --yes to write, or --dry-run")
     try:

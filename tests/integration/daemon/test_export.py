@@ -174,3 +174,11 @@ def test_a_large_import_continues_after_a_kill_and_an_export_ignores_writes(
         client.put(last, "written during the export")
         is_exact = start + export.stdout.read() == file.read_bytes()
     assert (export.returncode, is_exact) == (0, True)
+
+
+def test_ordinary_slips_are_accepted_or_named(client, ctl, tmp_path):
+    file = tmp_path / "app.jsonl"
+    assert "app.jsonl" in ctl("import", file, code=1).err
+    file.write_text(ctl("export", "app/", "--prefix").out)
+    said = ctl("import", file, "--prefix=app/", "--dest-prefix=staging", "--dry-run")
+    assert "--dest-prefix staging does not" in said.err
