@@ -1,10 +1,11 @@
-"""The charm's table of actions is complete, and its interfaces stay small."""
+"""The charm's tables of actions and options are complete, and its interfaces stay small."""
 
 import inspect
 import typing
 
 import pytest
 
+from etcd_charm.cluster import settings
 from etcd_charm.reconcile.actions.table import ACTIONS
 from etcd_charm.workload import interfaces
 from etcd_charm.workload.engines import interface as engine_interface
@@ -21,6 +22,12 @@ INTERFACES = [
 
 def test_every_declared_action_has_a_row():
     assert sorted(ACTIONS) == sorted(DECLARED["actions"])
+
+
+def test_every_declared_option_is_read():
+    declared = DECLARED["config"]["options"]
+    plain = {name for name, option in declared.items() if option["type"] != "secret"}
+    assert plain <= {name for _, name, _ in settings._OPTIONS}
 
 
 @pytest.mark.parametrize("interface", INTERFACES, ids=lambda interface: interface.__name__)
