@@ -56,7 +56,12 @@ def read_history(memory: UnitState) -> Repairs:
 
 def begin(machine: Machine, step: BeginRepair) -> None:
     """Stop the member, mark its data so that no hook starts it again, and count the repair."""
-    logger.warning("replacing member %x: %s (%s)", step.member_id, step.damage, step.damage.detail)
+    logger.warning(
+        "replacing member %x: %s (the engine said: %s). The charm does this itself: take no action",
+        step.member_id,
+        step.damage,
+        step.damage.detail,
+    )
     machine.service.stop()
     if step.damage.cause is not Cause.EMPTY:
         damage_file.write(machine.paths.data, step.damage)

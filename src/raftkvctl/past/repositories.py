@@ -146,9 +146,12 @@ def open_backup(
                 text = text.replace(str(path), name)
             error.args = (text,)
             raise
-        if continuation and continuation.history and continuation.history.is_unchecked:
+        history = continuation.history if continuation else None
+        if history and history.is_unchecked and history.revision > 1:  # else it has no keys
             say(
-                f"Warning: whether the changes have the same history as {name} could not be checked"
+                f"Warning: {name} shares no revision with the archived changes, so they could "
+                "not be compared. That matters only if the cluster was restored or rebuilt between "
+                "them. A new snapshot ends this warning."
             )
 
 

@@ -230,6 +230,21 @@ def test_an_encrypted_repository_restores_any_time_with_the_key_alone(operator):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("keys_count", [0, 2])
+def test_the_first_backup_warns_only_of_keys_that_it_cannot_compare(operator, keys_count):
+    with operator.cluster.client() as client:
+        for number in range(keys_count):
+            client.put(f"old/{number}", "value")
+    with operator.archiving():
+        operator.run("snapshot", "save", operator.url)
+        operator.archive("app/a", "value")
+    process = operator.start("snapshot", "verify", operator.url)
+    _, errors = process.communicate(timeout=120)
+    assert process.returncode == 0, errors
+    assert ("A new snapshot ends this warning" in errors) == bool(keys_count), errors
+
+
+@pytest.mark.long
 def test_a_refusal_names_its_remedy_and_changes_nothing(operator):
     with operator.archiving():
         operator.run("snapshot", "save", operator.url)
