@@ -94,6 +94,8 @@ def test_a_thread_waits_for_another_that_holds_the_same_lock(client: Client) -> 
         lock.release()
         assert other.submit(lock.acquire, 5).result()
         assert not lock.acquire(0.2)
+        lock.release()  # the failed attempt absorbs this one
+        assert client.get_prefix("shared/")
         lock.release()  # by another thread than the holder
         assert lock.acquire(5)
         lock.close()
