@@ -14,6 +14,8 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+import lmdb
+
 from raftkv.api.measures.counters import Histogram, Metrics
 from raftkv.api.services import new_method_counters
 from raftkv.backend.environment import Environment
@@ -81,9 +83,7 @@ def _refuse(_: Twin) -> None:
 
 def _lose_all(environment: Environment) -> None:
     """As a commit on a full disk does: the whole transaction is gone."""
-    write, environment._write = environment._write, None
-    if write is not None:
-        write.abort()
+    environment._give_up("commit", lmdb.Error("no space"))
     raise NoSpaceError
 
 
