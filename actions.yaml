@@ -2,15 +2,17 @@ health:
   description: |
     Report the health of each member.
     The action fails if the cluster is unhealthy, or if a member answers a test request with an
-    internal error. Results: `healthy`, and `output` with one line per member and the status message.
+    internal error. The result `healthy` says whether the cluster is healthy. The result `output`
+    contains one line per member, and the status message.
   additionalProperties: false
 generate-client-certificates:
   description: |
     Issue a client certificate for an operator.
-    The action writes etcd_client_credentials.tar.gz (mode 0600) to /home/ubuntu, and renames any
-    earlier archive. The archive contains client.crt, client.key, ca.crt, README.txt, and client.p12
-    for browsers. Results: `path`, `cn`, `serial`, and `copy.cmd`, a command that downloads the
-    archive.
+    The action writes the archive etcd_client_credentials.tar.gz (mode 0600) to /home/ubuntu on this
+    unit. If an archive with that name already exists, the action renames it. The archive contains
+    client.crt, client.key, ca.crt, README.txt, and client.p12 for browsers. The results give the
+    archive's `path`, and the certificate's `cn` and `serial`. The result `copy.cmd` is a command
+    that downloads the archive.
   params:
     cn:
       type: [string, number]
@@ -20,9 +22,9 @@ generate-client-certificates:
       type: [string, number]
       default: all-keys
       description: |
-        The user's role. `all-keys` can read and write every key, and `read-all-keys` can only read.
-        Any other role must already exist. The role replaces the user's current roles, so it also
-        applies to the user's earlier certificates.
+        The role to grant to the user. `all-keys` can read and write every key, and `read-all-keys`
+        can only read. Any other role must already exist. This role replaces the user's current
+        roles, so it also applies to certificates issued to the user earlier.
     validity-days:
       type: integer
       default: 365
@@ -31,7 +33,7 @@ generate-client-certificates:
 package-client-credentials:
   description: |
     Issue a client certificate for an operator.
-    This is the former name of generate-client-certificates.
+    This is the former name of the `generate-client-certificates` action.
   params:
     cn:
       type: [string, number]
@@ -41,9 +43,9 @@ package-client-credentials:
       type: [string, number]
       default: all-keys
       description: |
-        The user's role. `all-keys` can read and write every key, and `read-all-keys` can only read.
-        Any other role must already exist. The role replaces the user's current roles, so it also
-        applies to the user's earlier certificates.
+        The role to grant to the user. `all-keys` can read and write every key, and `read-all-keys`
+        can only read. Any other role must already exist. This role replaces the user's current
+        roles, so it also applies to certificates issued to the user earlier.
     validity-days:
       type: integer
       default: 365
@@ -52,8 +54,9 @@ package-client-credentials:
 revoke-client-certificate:
   description: |
     Revoke an operator's client certificates.
-    Run this action on the leader. All members then reject the certificates. A user with no
-    certificates left is deleted. The action fails if no certificate matches.
+    Run this action on the Juju leader. All members then reject the revoked certificates. If a user
+    has no certificates left, the charm deletes the user. The action fails if no certificate matches
+    `cn` or `serial`.
   params:
     cn:
       type: [string, number]
@@ -61,33 +64,34 @@ revoke-client-certificate:
     serial:
       type: [string, number]
       description: |
-        Revoke the certificate with this hexadecimal serial number. If you also give `cn`, both must
-        match.
+        Revoke the certificate with this hexadecimal serial number. If you also give `cn`, the
+        certificate must match both parameters.
   additionalProperties: false
 list-certificates:
   description: |
     List the client certificates that have not expired.
-    The list includes revoked certificates, related applications, and certificates from a CA that is
-    no longer trusted. Results: `output`, and `expires-in-days`, the days until this unit or a user
-    first needs a new certificate.
+    The list includes revoked certificates, certificates of related applications, and certificates
+    from a CA that is no longer trusted. The result `output` contains the list. The result
+    `expires-in-days` is the number of days until this unit or any user needs a new certificate.
   additionalProperties: false
 rotate-certificates:
   description: |
     Renew the certificates of this unit.
-    The charm reissues its own certificates, and asks a related TLS provider for a new one.
+    The charm reissues the certificates that its own CAs signed. If a TLS provider is related, the
+    charm also requests a new certificate from the provider.
   additionalProperties: false
 rotate-ca:
   description: |
     Replace one of the charm's own CAs.
-    Run this action on the leader, and follow the progress in `juju status`. All units first trust the
-    new CA, then get certificates from it, and finally stop trusting the old one. The old client CA
-    stays trusted until you run the action with drop-old=true, because it signed your users'
-    certificates. A client's `ca.crt` stays valid through one rotation of the server CA, but not
-    through a second.
+    Run this action on the Juju leader, and follow the progress in `juju status`. All units first
+    trust the new CA, then get certificates from it, and finally stop trusting the old CA. The old
+    client CA is an exception, because it signed your users' certificates. The units trust the old
+    client CA until you run this action with `drop-old=true`. A client's `ca.crt` file still works
+    after one rotation of the server CA, but must be replaced before the second rotation.
   params:
     plane:
       type: string
-      description: The CA to replace, `peer`, `client` or `server`.
+      description: Which CA to replace (`peer`, `client` or `server`).
     drop-old:
       type: boolean
       default: false
@@ -95,52 +99,60 @@ rotate-ca:
     force:
       type: boolean
       default: false
-      description: Rotate the server CA even if that cuts off users with outdated credentials.
+      description: |
+        Rotate the server CA even if users with an outdated `ca.crt` file can then no longer connect.
   required: [plane]
   additionalProperties: false
 snapshot:
   description: |
     Save a snapshot of the cluster's data.
-    The action writes etcd-snapshot-<time>.tar.gz on this unit, and uploads it if a bucket is related.
-    Results: `snapshot.path`, `snapshot.sha256`, `snapshot.size`, `copy.cmd`, and `snapshot.id` after
-    an upload. A `warning` appears if the member has no quorum. For a large database, add --wait=30m.
+    The action writes the archive etcd-snapshot-<time>.tar.gz on this unit. If the application is
+    related to an S3 bucket, the action also uploads the archive. The results `snapshot.path`,
+    `snapshot.sha256` and `snapshot.size` describe the archive, and `copy.cmd` is a command that
+    downloads it. After an upload, `snapshot.id` identifies the snapshot in the bucket. The results
+    include a `warning` if this unit's member cannot reach a quorum. For a large database, add
+    `--wait=30m` to `juju run`.
   params:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Directory for the archive. It is created if it is missing.
+      description: Directory for the archive. The action creates the directory if necessary.
   additionalProperties: false
 restore:
   description: |
     Replace the cluster's data with a snapshot.
-    Run this action on the leader. The source is the `snapshot` resource, a file on this unit, or the
-    related bucket. From the bucket, you can restore any time or revision that list-snapshots shows as
-    restorable. The charm first tests the snapshot in a temporary member. It then stops all members,
-    starts this one on the new data, and lets the others rejoin. If the new data fails to serve, the
-    charm puts the old data back. Revisions continue above any that clients may have seen. Results:
-    `restore.id`, `restore.state`, `restore.revision`, and `backup.path` if there is only one unit. A
-    `warning` lists users whose roles change. For a large database, add --wait=30m.
+    Run this action on the Juju leader. The snapshot can come from the `snapshot` resource, a file on
+    this unit, or the S3 bucket. From the bucket, you can restore the data as of any time or revision
+    that `list-snapshots` shows as restorable. The charm first tests the snapshot in a temporary
+    member. The charm then stops all members, starts this unit's member with the restored data, and
+    lets the other members rejoin. If the member cannot serve requests with the restored data, the
+    charm puts the old data back. After the restore, the cluster's revision is higher than any
+    revision that clients may have seen. The results are `restore.id`, `restore.state` and
+    `restore.revision`. If the application has only one unit, the result `backup.path` names the
+    archive of the old data. If the restore changes the roles of any users, a `warning` lists those
+    users. For a large database, add `--wait=30m` to `juju run`.
   params:
     path:
       type: string
-      description: Path of a snapshot on this unit, to use instead of the resource.
+      description: Path of a snapshot file on this unit, to use instead of the `snapshot` resource.
     id:
       type: string
-      description: ID of a snapshot in the related bucket, as shown by list-snapshots.
+      description: ID of a snapshot in the S3 bucket, as shown by `list-snapshots`.
     time:
       type: string
       description: |
-        Restore the state at the start of this second, such as "2026-12-18 14:03:20". The time is UTC
-        unless you add an offset such as +01:00.
+        Restore the data as it was at this time, such as "2026-12-18 14:03:20". Changes made during
+        that second are not included. The time is in UTC unless you add an offset such as +01:00.
     revision:
       type: integer
       description: |
-        Restore the state at this revision. If an earlier restore made the number ambiguous, add
-        `time` to select the history.
+        Restore the data as it was at this revision. After an earlier restore or rebuild, the bucket
+        can hold two histories that use the same revision number. In that case, also set `time` to
+        select the history that was current at that time.
     target:
       type: string
       default: /home/ubuntu
-      description: Directory for an archive of the old data.
+      description: Directory in which to archive the data that the restore replaces.
     skip-backup:
       type: boolean
       default: false
@@ -148,100 +160,116 @@ restore:
     allow-revision-rollback:
       type: boolean
       default: false
-      description: Allow the revision to decrease. Needed with versions of etcd that cannot raise it.
+      description: |
+        Allow the cluster's revision to decrease. This parameter is required with versions of etcd
+        that cannot raise the revision during a restore.
     cancel:
       type: boolean
       default: false
       description: |
-        Cancel a restore that is still waiting for members to stop. No data is lost. After a failed
-        restore, this clears the note from the status.
+        Cancel a restore that is still waiting for members to stop. Cancelling loses no data. After a
+        failed restore, this parameter clears the failure message from `juju status`.
   additionalProperties: false
 list-snapshots:
   description: |
-    List the snapshots on this unit and in the bucket.
-    The newest snapshot comes first, and those in the bucket have an ID. A long list omits the oldest
-    snapshots, but `count` includes them. The result `restorable` shows the times and revisions
-    available for point-in-time recovery.
+    List the snapshots on this unit and in the S3 bucket.
+    The newest snapshot is listed first. Each snapshot in the bucket is shown with its ID. If the
+    list is too long, the oldest snapshots are omitted, but the result `count` still includes them.
+    The result `restorable` shows the times and revisions available for point-in-time recovery.
   params:
     target:
       type: string
       default: /home/ubuntu/etcd-snapshots
-      description: Directory to search for snapshots. A `warning` appears if it is not a directory.
+      description: |
+        Directory to search for snapshots. The results include a `warning` if this path is not a
+        directory.
   additionalProperties: false
 verify-snapshot:
   description: |
     Check that a member can start from a snapshot.
-    The source is the `snapshot` resource, a file on this unit, or the related bucket. The action
-    starts a temporary member and then deletes it. Results: `output`, `revision`. For a large
-    database, add --wait=30m.
+    The snapshot can come from the `snapshot` resource, a file on this unit, or the S3 bucket. The
+    action starts a temporary member from the snapshot, and then deletes that member. The results are
+    `output` and the verified `revision`. For a large database, add `--wait=30m` to `juju run`.
   params:
     path:
       type: string
-      description: Path of a snapshot on this unit, to use instead of the resource.
+      description: Path of a snapshot file on this unit, to use instead of the `snapshot` resource.
     id:
       type: string
-      description: ID of a snapshot in the related bucket, as shown by list-snapshots.
+      description: ID of a snapshot in the S3 bucket, as shown by `list-snapshots`.
     time:
       type: string
-      description: Verify the state that `restore` would recover for this time (UTC).
+      description: Verify the data that the `restore` action would recover for this time (UTC).
     revision:
       type: integer
-      description: Verify the state that `restore` would recover for this revision.
+      description: Verify the data that the `restore` action would recover for this revision.
   additionalProperties: false
 restore-drill:
   description: |
-    Test the newest backup in the related bucket now.
-    The Juju leader restores it into a temporary member, and compares its keys with the cluster's. The
-    charm does this once a week by itself. Results: `result` (`passed`, `inconclusive` or `failed`),
-    `output`, `restore-seconds`. Large data takes minutes: use --wait=30m.
+    Test the newest backup in the S3 bucket now.
+    The Juju leader restores the backup into a temporary member, and compares the restored keys with
+    the keys in the cluster. By default, the charm also runs this test once a week. The results are
+    `result` (`passed`, `inconclusive` or `failed`), `output`, and `restore-seconds` (how long the
+    restore took). For a large database, add `--wait=30m` to `juju run`.
   additionalProperties: false
 revert:
   description: |
-    Return the keys with a prefix to an earlier state.
-    The cluster keeps serving. Without apply=true the action only shows what would change. It reads the
-    cluster's history, or the related bucket if that is compacted. Results: `revision`, `source`, `totals`,
-    `keys`, `notes`, `output`, `undo-revision`.
-    From the bucket, large data takes minutes: use --wait=30m.
+    Revert the keys under a prefix to their earlier values.
+    The cluster continues to serve requests during the revert. Unless you set `apply=true`, the
+    action only shows what would change. The action reads the earlier values from the cluster's
+    history. If that history has been compacted, the action reads the values from the S3 bucket. The
+    results are `revision`, `source`, `totals`, `keys`, `notes`, `output` and `undo-revision`. To
+    undo the revert, run the action again with `revision` set to the value of `undo-revision`.
+    Reading a large database from the bucket takes minutes, so add `--wait=30m` to `juju run`.
   params:
     prefix:
       type: string
-      description: The keys that begin with this text. Those created since then are deleted.
+      description: |
+        Revert the keys that begin with this prefix. Keys with this prefix that were created after
+        the chosen time or revision are deleted.
     time:
       type: string
-      description: Go back to the start of this second, such as "2026-12-18 14:03:20", which is UTC.
+      description: |
+        Revert the keys to their values at this time (UTC), such as "2026-12-18 14:03:20". Changes
+        made during that second are reverted too.
     revision:
       type: integer
-      description: Go back to this revision, instead of a time.
+      description: Revert the keys to their values at this revision. Set either `revision` or `time`.
     id:
       type: string
-      description: Start from this snapshot in the bucket, as list-snapshots names it.
+      description: |
+        ID of the snapshot in the S3 bucket from which to recover the earlier values, as shown by
+        `list-snapshots`.
     apply:
       type: boolean
       default: false
-      description: Write the changes.
+      description: Write the changes, instead of only showing them.
     ignore-lease:
       type: boolean
       default: false
-      description: Write keys whose lease has expired without a lease, instead of skipping them.
+      description: |
+        If a key's lease has expired, restore the key without a lease. By default, the action skips
+        such keys.
   required: [prefix]
   additionalProperties: false
 status-detail:
   description: |
-    List every condition behind the status.
-    Each condition has a code, a level, a message and a remedy. Results: `unit`, `app` (on the leader
-    only), and `json` with both.
+    List all conditions that determine the Juju status.
+    Each condition has a code, a status level, a message and a remedy. The result `unit` lists the
+    conditions of this unit. On the Juju leader, the result `app` lists the conditions of the
+    application. The result `json` contains both lists.
   additionalProperties: false
 members:
   description: |
     List the members of the cluster.
-    Results: `output` with each member's role, state, addresses and version, `cluster-id`, and
-    `members` as JSON.
+    The result `output` shows each member's role, state, addresses and version. The result `members`
+    lists the members as JSON, and `cluster-id` is the ID of the cluster.
   additionalProperties: false
 remove-member:
   description: |
-    Remove a member that belongs to no unit.
-    Use this action for a member that was added by hand, for example. It refuses to remove the member
-    of a remaining unit, or to make a change that would lose the quorum.
+    Remove a member that does not belong to any Juju unit.
+    For example, use this action to remove a member that was added manually. The action fails if the
+    member's unit still exists, or if the cluster would lose its quorum.
   params:
     member:
       type: [string, number]
@@ -260,7 +288,7 @@ transfer-leadership:
 compact:
   description: |
     Discard the v3 history before a revision.
-    Results: `output`, `revision`.
+    The result `revision` is the oldest revision that remains, and `output` is a summary.
   params:
     revision:
       type: integer
@@ -268,13 +296,15 @@ compact:
     physical:
       type: boolean
       default: false
-      description: Wait until the space is free inside the database, if the engine supports that.
+      description: |
+        Wait until the compacted history has been physically removed from the database, if the engine
+        supports waiting.
   additionalProperties: false
 defrag:
   description: |
     Return free space in the database to the file system.
-    The action defragments one member at a time, and the Raft leader last. It continues only while all
-    members are healthy. For a large database, add --wait=30m.
+    The action defragments one member at a time, and the Raft leader last. The action stops if any
+    member is unhealthy. For a large database, add `--wait=30m` to `juju run`.
   params:
     member:
       type: [string, number]
@@ -283,24 +313,25 @@ defrag:
 alarm-list:
   description: |
     List the active alarms.
-    Results: `count`, `output`.
+    The result `output` lists the alarms, and `count` is the number of alarms.
   additionalProperties: false
 alarm-disarm:
   description: |
     Disarm all alarms.
-    A NOSPACE alarm returns if the database is still over its quota.
+    A NOSPACE alarm is raised again if the database is still over its quota.
   additionalProperties: false
 check-consistency:
   description: |
     Compare the data of all members.
-    The action compares each member's hash at the same revision. It fails if the hashes differ, or if
-    a member does not answer. The charm then repairs any member that differs from the majority.
-    Results: `consistent`, `revision`, and `hashes` as JSON.
+    The action compares the hashes of the members' data at the same revision. The action fails if the
+    hashes differ, or if a member does not answer. After the action, the charm repairs any member
+    whose data differs from the majority. The results are `consistent`, `revision`, and `hashes` (as
+    JSON).
   additionalProperties: false
 diagnose:
   description: |
     Report when the cluster was slow, and why.
-    Requires the `raftkv` engine, which keeps performance samples for the last 24 hours.
+    This action requires the `raftkv` engine, which keeps performance samples for the last 24 hours.
   params:
     since:
       type: string
@@ -313,26 +344,28 @@ diagnose:
 promote:
   description: |
     Promote this standby cluster to primary.
-    The old primary stops accepting writes first, so no data is lost. Results: `revision`, the last
-    revision copied from the old primary.
+    The old primary stops accepting writes first, so no data is lost. The result `revision` is the
+    last revision copied from the old primary.
   params:
     force:
       type: boolean
       default: false
       description: |
-        Promote without the old primary, because it is lost. Changes that were not yet replicated are
-        lost too.
+        Promote this cluster even if the primary is unreachable. Use this parameter when the primary
+        is permanently lost. Changes that were not yet replicated to this cluster are lost.
   additionalProperties: false
 pause:
   description: |
-    Stop this unit's member until you run resume.
-    Use this action before maintenance on the machine. A Raft leader transfers its leadership first.
-    The action fails if another member is unhealthy, or is about to leave or restart.
+    Stop this unit's member until you run the resume action.
+    Use this action before maintenance on the machine. If the member is the Raft leader, it first
+    transfers leadership to another member. The action fails if another member is unhealthy, or is
+    about to leave or restart.
   params:
     force:
       type: boolean
       default: false
-      description: Stop the member even if others are unhealthy, or the cluster would lose its quorum.
+      description: |
+        Stop the member even if other members are unhealthy, or if the cluster would lose its quorum.
   additionalProperties: false
 resume:
   description: |
@@ -341,39 +374,43 @@ resume:
 debug:
   description: |
     Write a support bundle.
-    The action writes an archive to /home/ubuntu. It contains the status, members, options, disks and
-    addresses, and the engine's configuration and log. It contains no keys or values. Results: `path`,
-    `copy.cmd`.
+    The action writes an archive to /home/ubuntu on this unit. The archive contains the status, the
+    member list, the charm's options, disk and address information, and the engine's configuration
+    and log. The archive contains none of the stored keys or values. The result `path` is the
+    location of the archive, and `copy.cmd` is a command that downloads it.
   additionalProperties: false
 pre-refresh-check:
   description: |
     Check that the cluster is ready for an upgrade.
-    Run this action on the leader. It changes nothing. It fails if a member is unhealthy or another
-    operation is in progress. Results: `result`, and `rollback`, the command that undoes the upgrade.
+    Run this action on the Juju leader. The action changes nothing. It fails if a member is unhealthy
+    or another operation is in progress. The results are `result` (the outcome of the check) and
+    `rollback` (the command that undoes the upgrade).
   additionalProperties: false
 resume-refresh:
   description: |
     Continue a paused upgrade, or retry a failed one.
-    Run this action on the leader.
+    Run this action on the Juju leader.
   params:
     check-health-of-refreshed-units:
       type: boolean
       default: true
       description: |
-        If false, the rest of this upgrade skips all checks of the new engine and of the quorum. That
-        can take the cluster down.
+        If false, the rest of this upgrade skips all checks of the new engine and of the quorum.
+        Skipping these checks can make the cluster unavailable.
   additionalProperties: false
 rebuild-cluster:
   description: |
     Recover a cluster that has permanently lost its quorum.
-    Run this action on the leader. All members stop, and the one with the most recent log starts a new
-    cluster from its data. The others set their data aside and join it. The rebuild waits for every
-    unit in the model, so first start or force-remove any unit that is down. The action fails if the
-    cluster still has a quorum.
+    Run this action on the Juju leader. The charm stops all members. The member with the most recent
+    Raft log then starts a new cluster from its own data. The other members move their data to a
+    backup directory and join the new cluster. The rebuild waits for every unit in the model, so
+    first start or force-remove any unit that is down. The action fails if the cluster still has a
+    quorum.
   params:
     confirm:
       type: [string, number]
-      description: The cluster's ID. Run the action without this parameter to see it.
+      description: |
+        The cluster's ID, as confirmation. To see the ID, run the action without this parameter.
     cancel:
       type: boolean
       default: false
@@ -382,23 +419,24 @@ rebuild-cluster:
 adopt-data:
   description: |
     Bootstrap the cluster from data on attached storage.
-    Use this action when the storage holds the data of another cluster with the same engine. It works
-    only on the bootstrapping unit, and only before the cluster exists. For a large database, add
-    --wait=30m.
+    Use this action when the storage holds the data of another cluster that used the same engine. Run
+    the action on the unit that was chosen to bootstrap the cluster. The action fails if the cluster
+    already exists. For a large database, add `--wait=30m` to `juju run`.
   params:
     confirm:
       type: boolean
       default: false
-      description: Confirm that this application takes over the data.
+      description: Confirm that this application should take over the data on the storage.
   additionalProperties: false
 bootstrap-again:
   description: |
     Bootstrap an empty cluster after the first unit was lost.
-    Run this action on the leader, which replaces the unit that was chosen to bootstrap the cluster.
-    The action fails if there is any sign that the cluster exists.
+    Run this action on the Juju leader. The leader then bootstraps the cluster in place of the lost
+    unit. The action fails if there is any sign that the cluster already exists.
   params:
     confirm:
       type: [string, number]
       description: |
-        The token of the abandoned bootstrap. Run the action without this parameter to see it.
+        The token of the unfinished bootstrap, as confirmation. To see the token, run the action
+        without this parameter.
   additionalProperties: false

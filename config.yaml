@@ -3,9 +3,10 @@ options:
     type: string
     default: raftkv
     description: |
-      The server to run. `raftkv` is built into the charm. `etcd` comes from the resources `etcd` and
-      `etcdctl`, or from the distribution's packages if none are attached. Set this option at
-      deployment. To change engines later, restore a snapshot into a new application.
+      The server to run, `raftkv` or `etcd`. The `raftkv` engine is built into the charm. The `etcd`
+      engine is installed from the `etcd` and `etcdctl` resources, or from the distribution's
+      packages if those resources are not attached. Set this option when you deploy the application.
+      To change engines later, restore a snapshot into a new application.
   port:
     type: int
     default: 2379
@@ -22,18 +23,21 @@ options:
     type: int
     default: 1000
     description: |
-      How long a member waits for a heartbeat before it starts an election, in milliseconds. It must
-      be at least five times `heartbeat_interval`, and at most 50000.
+      How long a member waits for a heartbeat before it starts an election, in milliseconds. The
+      value must be at least five times `heartbeat_interval`, and at most 50000 ms.
   snapshot_count:
     type: string
     default: auto
-    description: Number of log entries that trigger a Raft snapshot. `auto` means 100000.
+    description: |
+      Value of the engine's `--snapshot-count` flag. The `etcd` engine takes a Raft snapshot after
+      this many log entries. The `raftkv` engine keeps this many log entries for slow followers, but
+      at least 1000 and at most 5000. `auto` means 100000.
   quota:
     type: string
     default: auto
     description: |
-      Maximum database size, such as 8G. The cluster rejects writes when a member reaches it. `auto`
-      means 2G.
+      Maximum database size, such as 8G. The cluster rejects writes when the database of any member
+      reaches this size. `auto` means 2G.
   auto-compaction-mode:
     type: string
     default: periodic
@@ -50,8 +54,9 @@ options:
     type: boolean
     default: true
     description: |
-      Discard the oldest history ahead of `auto-compaction-retention` when it would otherwise fill
-      the quota and stop writes. Has no effect when the retention is 0.
+      Compact the oldest history early if it would otherwise fill the quota and stop writes. The
+      cluster then keeps less history than `auto-compaction-retention` specifies. This option has no
+      effect when `auto-compaction-retention` is 0.
   log-level:
     type: string
     default: info
@@ -60,9 +65,9 @@ options:
     type: string
     default: "off"
     description: |
-      Which requests each unit records as JSON lines in /var/log/etcd/audit.log. `changes` records who
-      changed keys, users, roles and members. `all` also records reads. `off` disables the log.
-      Requires the `raftkv` engine. Changing this option causes a rolling restart.
+      Which requests each unit records as JSON lines in /var/log/etcd/audit.log. `changes` records
+      who changed keys, users, roles and members. `all` also records reads. `off` disables the log.
+      The audit log requires the `raftkv` engine. Changing this option causes a rolling restart.
   bind_to_all_interfaces:
     type: boolean
     default: true
@@ -79,7 +84,8 @@ options:
     type: int
     default: 0
     description: |
-      Additional client port that serves plain HTTP on loopback only, such as 4001. 0 disables it.
+      Additional client port, such as 4001, that serves plain HTTP on the loopback interface only. 0
+      disables this port.
   certificate-extra-sans:
     type: string
     default: ""
@@ -89,93 +95,105 @@ options:
   certificate-expiry-warning-days:
     type: int
     default: 21
-    description: Show a warning in the status this many days before a certificate expires.
+    description: Show a warning in `juju status` this many days before a certificate expires.
   network-profile:
     type: string
     default: lan
     description: |
-      Preset for the heartbeat interval and election timeout. `lan` uses 100 and 1000 ms, and `wan`
-      uses 500 and 5000 ms. `measured` derives both from the slowest round trip between members.
-      Changing `heartbeat_interval` or `election_timeout` overrides the preset.
+      Preset for the heartbeat interval and election timeout. `lan` sets a 100 ms heartbeat interval
+      and a 1000 ms election timeout. `wan` sets a 500 ms heartbeat interval and a 5000 ms election
+      timeout. `measured` derives both values from the longest round-trip time between members. The
+      preset is ignored if `heartbeat_interval` or `election_timeout` differs from its default.
   leader-zone:
     type: string
     default: ""
     description: |
       Preferred availability zone for the Raft leader, such as the zone that sends most writes. The
-      charm moves leadership there while all members are healthy. Empty means no preference.
+      charm transfers leadership to a member in this zone, provided that all members are healthy. If
+      this option is empty, no zone is preferred.
   snapshot-schedule:
     type: string
     default: ""
     description: |
-      When the Juju leader takes and verifies a snapshot. Give a systemd calendar event, such as
-      `hourly` or `*-*-* 03:00`, or `never`. Empty means `daily` while a bucket is related, and
-      `never` otherwise. With any schedule, the charm also takes a snapshot when point-in-time
-      recovery needs a new starting point.
+      Schedule on which the Juju leader takes and verifies snapshots. The value is a systemd calendar
+      event, such as `hourly` or `*-*-* 03:00`, or the word `never`. If this option is empty, the
+      charm takes daily snapshots when the application is related to an S3 bucket, and none
+      otherwise. Regardless of the schedule, the charm also takes a snapshot whenever point-in-time
+      recovery needs a new base snapshot.
   snapshot-retention:
     type: int
     default: 7
-    description: Number of scheduled snapshots to keep. `recovery-window` can keep more in the bucket.
+    description: |
+      Number of scheduled snapshots to keep. If `recovery-window` is set, the S3 bucket may keep
+      additional snapshots.
   recovery-window:
     type: string
     default: ""
     description: |
-      How far back you can restore from the bucket to any time, such as `36h`, `30d` or `8w`. The charm
-      keeps the last snapshot before the window, all changes since, and a snapshot for each day or week
-      in between. Empty keeps only what `snapshot-retention` says. A rollback to release 0.2 prunes the
-      bucket to `snapshot-retention` again.
+      How far back point-in-time recovery from the S3 bucket must reach, such as `36h`, `30d` or
+      `8w`. The charm keeps the last snapshot taken before this window, and all changes made after
+      that snapshot. Within the window, the charm keeps one snapshot per day for the last 14 days,
+      and one per week before that. If this option is empty, only `snapshot-retention` determines
+      which backups are kept. If you roll the charm back to release 0.2, that release ignores this
+      option and deletes the backups that exceed `snapshot-retention`.
   restore-drill:
     type: boolean
     default: true
     description: |
-      Test the newest backup once a week. The Juju leader restores it from the bucket into a temporary
-      member, and compares its keys with the cluster's.
+      Test the newest backup once a week. The Juju leader restores the backup from the S3 bucket into
+      a temporary member, and compares the restored keys with the keys in the cluster.
   archive-age:
     type: int
     default: 10
     description: |
-      Maximum delay before a change is uploaded to the related bucket, in seconds. Point-in-time
-      recovery uses these archived changes. 0 disables archiving.
+      Maximum delay before a change is uploaded to the S3 bucket, in seconds. Point-in-time recovery
+      uses these archived changes. 0 disables archiving.
   snapshot-key:
     type: secret
     description: |
-      Juju secret with the key that encrypts backups in the related bucket. The secret needs a field
-      `key` of at least 16 characters. Grant the secret to the application.
+      Juju secret that holds the encryption key for backups in the S3 bucket. The secret must have a
+      field named `key`, with a value of at least 16 characters. Grant the secret to the application.
   follow:
     type: secret
     description: |
-      Juju secret that makes this cluster a standby of another. The standby copies the primary and
-      replicates its changes until you run `promote`. The secret's fields are `endpoints`,
+      Juju secret with the connection details of a primary cluster. Setting this option makes this
+      cluster a read-only standby of that primary. The standby copies the primary's data, and then
+      replicates its changes until you run the `promote` action. The secret's fields are `endpoints`,
       `ca-certificate`, `certificate`, `private-key`, `username` and `password`. Grant the secret to
-      the application. Requires the `raftkv` engine.
+      the application. This option requires the `raftkv` engine.
   memory-limit:
     type: string
     default: ""
     description: |
-      Maximum memory for the engine, such as 4G. systemd kills and restarts an engine that exceeds it.
-      Empty means no limit. A lower limit takes effect through a rolling restart.
+      Maximum memory for the engine, such as 4G. If the engine exceeds this limit, systemd kills and
+      restarts it. If this option is empty, there is no limit. Lowering the limit causes a rolling
+      restart.
   metrics-port:
     type: int
     default: 2381
     description: |
-      Loopback port that serves the engine's metrics over plain HTTP. 0 disables it. While `cos-agent`
-      is related, the next port serves the charm's metrics. The charm skips ports that other options
-      use.
+      Loopback port that serves the engine's metrics over plain HTTP. 0 disables this port. When the
+      application has a `cos-agent` relation, the charm serves its own metrics on the next higher
+      port. If either port number is already used by `port`, `management_port` or `legacy-port`, the
+      charm takes the next unused number.
   pause-after-unit-refresh:
     type: string
     default: none
     description: |
-      When an engine upgrade pauses until you run `resume-refresh`. `first` pauses after the first
-      unit, `all` after every unit, and `none` never. An upgrade that fails its checks always stops.
+      Whether an engine upgrade pauses between units. `first` pauses after the first unit, `all`
+      pauses after every unit, and `none` does not pause. To continue a paused upgrade, run the
+      `resume-refresh` action. Regardless of this option, an upgrade stops if one of its checks
+      fails.
   auth-enabled:
     type: boolean
     default: true
     description: |
-      Enable v3 authentication and role-based access control. The common name of a client's
-      certificate is its user name. Has no effect when `tls` is false.
+      Enable v3 authentication and role-based access control. The server uses the common name in a
+      client's certificate as the user name. This option has no effect when `tls` is false.
   enable-v2:
     type: boolean
     default: false
     description: |
       Serve the v2 API from the `etcd` engine even when `auth-enabled` is true. In etcd, v2 requests
-      bypass v3 access control. The `raftkv` engine always serves v2, but only to users with access to
-      all keys.
+      bypass v3 access control. The `raftkv` engine always serves v2, but only to users who have
+      access to all keys.
