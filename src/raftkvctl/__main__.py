@@ -122,10 +122,14 @@ def _make_parser(mode: str, common: grammar.Parser, words: Sequence[str]) -> gra
     parser = grammar.Parser(
         prog="raftkvctl",
         allow_abbrev=False,
-        description=f"Command line for the v{mode} API (ETCDCTL_API or --api choose 2 or 3).",
+        description=f"Client for the v{mode} API. Select v2 or v3 with --api or ETCDCTL_API.",
         parents=[common],
     )
-    parser.add_argument("--version", action=options.PrintVersion, help="print versions")
+    parser.add_argument(
+        "--version",
+        action=options.PrintVersion,
+        help="print the raftkvctl version and the API version",
+    )
     if mode == "2":
         from raftkvctl.v2 import keys as v2  # noqa: PLC0415
 

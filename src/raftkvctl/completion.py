@@ -36,7 +36,8 @@ def add_commands(
     """Declare the command."""
     command = commands.add_parser(
         "completion",
-        help="print a script that completes commands and flags: source <(raftkvctl completion bash)",
+        help="print a shell completion script; in bash, load it with `source <(raftkvctl "
+        "completion bash)`",
         parents=[common],
         allow_abbrev=False,
     )

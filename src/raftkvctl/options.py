@@ -77,24 +77,16 @@ class Options:
 
 def add_global_flags(parser: argparse.ArgumentParser) -> None:
     """The flags that every command takes; unset ones stay away, so that variables can count."""
-    add = parser.add_argument_group("flags of every command").add_argument
+    add = parser.add_argument_group("global flags").add_argument
     none = argparse.SUPPRESS
     add(
-        "--endpoints",
-        "--endpoint",
-        "--peers",
-        "-C",
-        default=none,
-        metavar="URLS",
-        help="endpoints of the members",
-    )
+        "--endpoints", "--endpoint", "--peers", "-C", default=none, metavar="URLS",
+        help="comma-separated client URLs of the members",
+    )  # fmt: skip
     add(
-        "--cacert",
-        "--ca-file",
-        default=none,
-        metavar="FILE",
-        help="CA certificates that sign the servers",
-    )
+        "--cacert", "--ca-file", default=none, metavar="FILE",
+        help="CA certificates for verifying the servers' certificates",
+    )  # fmt: skip
     add("--cert", "--cert-file", default=none, metavar="FILE", help="client certificate")
     # Not ``key``: that is what most commands call their first argument.
     add(
@@ -118,23 +110,28 @@ def add_global_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--write-out", "-w", "--output", "-o",
         default=none, metavar="FORMAT",
-        help="simple, json, table, fields, protobuf; v2: simple, extended, json",
+        help="output format: simple, json, table, fields or protobuf (with the v2 API: simple, "
+        "extended or json)",
     )  # fmt: skip
     add(
-        "--user",
-        "--username",
-        "-u",
-        default=none,
-        metavar="NAME[:PASSWORD]",
+        "--user", "--username", "-u", default=none, metavar="NAME[:PASSWORD]",
         help="user to log in as; prompts for the password if it is omitted",
+    )  # fmt: skip
+    add(
+        "--password",
+        default=none,
+        help="password of the user; with this flag, --user must contain only the user name",
     )
-    add("--password", default=none, help="password; --user then gives only the name")
     add(
         "--auth-jwt-token", default=none, metavar="TOKEN",
-        help="log in with a token; ETCDCTL_AUTH_JWT_TOKEN keeps it out of the process list",
+        help="authenticate with this token; to hide the token from the process list, set "
+        "ETCDCTL_AUTH_JWT_TOKEN instead",
     )  # fmt: skip
     add("--hex", action="store_true", default=none, help="print keys, values and IDs in hex")
-    add("--api", default=none, choices=("2", "3"), help="API mode; also ETCDCTL_API")
+    add(
+        "--api", default=none, choices=("2", "3"),
+        help="version of the etcd API to use (environment variable: ETCDCTL_API)",
+    )  # fmt: skip
     _add_ineffective_flags(add)
 
 

@@ -54,7 +54,7 @@ GROUPS: Final = {
     "coordination": ("lease", "lock", "elect"),
     "cluster": ("member", "endpoint", "move-leader", "alarm", "compaction", "defrag", "downgrade"),
     "backup and replication": ("snapshot", "archive", "hashkv", "standby", "make-mirror"),
-    "access": ("auth", "user", "role"),
+    "access control": ("auth", "user", "role"),
     "diagnostics": ("diagnose", "top", "usage", "audit", "check", "inspect"),
     "this program": ("version", "options", "completion"),
 }
@@ -108,9 +108,9 @@ def _add_own_commands(
         "--wal-dir",
         type=Path,
         default=None,
-        help="directory of the log, if it is outside the data directory",
+        help="directory of the write-ahead log, if the log is outside the data directory",
     )
-    add("version", _version, "print versions")
+    add("version", _version, "print the raftkvctl version and the API version")
 
 
 def _put(options: Options, arguments: argparse.Namespace) -> int:

@@ -64,14 +64,19 @@ def add_commands(
     )
     add = command.add_argument
     add("key")
-    add("--prefix", action="store_true", help="all keys with this prefix")
-    add("--since", default="", metavar="TIME", help="how far to look back: 30m, 7d (default: all)")
+    add("--prefix", action="store_true", help="select all keys that begin with KEY")
+    add(
+        "--since",
+        default="",
+        metavar="TIME",
+        help="how far to look back, such as 30m or 7d (default: no limit)",
+    )
     add(
         "--limit",
         type=int,
         default=LISTED,
         metavar="N",
-        help="show only the last N entries; 0 for all",
+        help="show only the last N entries; 0 shows all",
     )
     command.set_defaults(run=_audit)
 

@@ -71,7 +71,7 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare the family."""
-    check = commands.add_parser("check", help="measure a cluster under load")
+    check = commands.add_parser("check", help="run a load test against the cluster")
     inner = check.add_subparsers(dest="check_command", metavar="COMMAND", required=True)
     for name, run, prefix, text in (
         ("perf", _perf, "/etcdctl-check-perf/", "measure write performance for a minute"),
@@ -79,7 +79,7 @@ def add_commands(
             "datascale",
             _datascale,
             "/etcdctl-check-datascale/",
-            "measure the memory used by many keys",
+            "write many test keys, and measure how much memory the server uses",
         ),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
@@ -87,8 +87,12 @@ def add_commands(
             "--load", default="s", metavar="s|m|l|xl", help="size of the workload"
         )
         command.add_argument("--prefix", default=prefix, help="prefix of the test keys")
-        command.add_argument("--auto-compact", action="store_true", help="compact afterwards")
-        command.add_argument("--auto-defrag", action="store_true", help="defragment afterwards")
+        command.add_argument(
+            "--auto-compact", action="store_true", help="compact the history after the test"
+        )
+        command.add_argument(
+            "--auto-defrag", action="store_true", help="defragment the database after the test"
+        )
         command.set_defaults(run=run)
 
 

@@ -73,9 +73,14 @@ def add_commands(
         "--since",
         default="24h",
         metavar="TIME",
-        help="how far to look back: 10m, 2h (default: 24h)",
+        help="how far to look back, such as 10m or 2h (default: 24h)",
     )
-    add("--at", default="", metavar="TIME", help='only around this time: "2026-12-18 02:10", UTC')
+    add(
+        "--at",
+        default="",
+        metavar="TIME",
+        help='report only on the period around this time (UTC), such as "2026-12-18 02:10"',
+    )
     command.set_defaults(run=_diagnose)
 
 

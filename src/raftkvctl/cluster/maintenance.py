@@ -26,30 +26,32 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare them."""
-    alarm = commands.add_parser("alarm", help="alarms of the members")
+    alarm = commands.add_parser("alarm", help="list or disarm alarms")
     inner = alarm.add_subparsers(dest="alarm_command", metavar="COMMAND", required=True)
     for name, run, text in (
-        ("list", _alarm_list, "list raised alarms"),
+        ("list", _alarm_list, "list the active alarms"),
         ("disarm", _alarm_disarm, "disarm all alarms"),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
         command.set_defaults(run=run)
     command = commands.add_parser(
         "defrag",
-        help="return free space to the file system",
+        help="defragment the database to return free space to the file system",
         parents=[common],
         allow_abbrev=False,
     )
-    command.add_argument("--cluster", action="store_true", help="all members, one after another")
+    command.add_argument(
+        "--cluster", action="store_true", help="defragment all members, one at a time"
+    )
     command.add_argument("--data-dir", default=None, help=argparse.SUPPRESS)
     command.set_defaults(run=_defrag)
     command = commands.add_parser(
         "move-leader", help="transfer leadership to another member", parents=[common],
         allow_abbrev=False,
     )  # fmt: skip
-    command.add_argument("target", help="member id in hex")
+    command.add_argument("target", help="member ID in hexadecimal")
     command.set_defaults(run=_move_leader)
-    endpoint = commands.add_parser("endpoint", help="health and status of endpoints")
+    endpoint = commands.add_parser("endpoint", help="show the health and status of endpoints")
     inner = endpoint.add_subparsers(dest="endpoint_command", metavar="COMMAND", required=True)
     for name, run, text in (
         ("health", _health, "check that each endpoint can serve a linearizable read"),
@@ -61,7 +63,12 @@ def add_commands(
             "--cluster", action="store_true", help="use the endpoints of all members"
         )
         command.set_defaults(run=run)
-    command.add_argument("--rev", type=int, default=0, help="default: the current revision")
+    command.add_argument(
+        "--rev",
+        type=int,
+        default=0,
+        help="hash the history up to this revision (default: the current revision)",
+    )
 
 
 def endpoints_of(options: Options, arguments: argparse.Namespace) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare the family."""
-    member = commands.add_parser("member", help="members of the cluster")
+    member = commands.add_parser("member", help="manage the members of the cluster")
     inner = member.add_subparsers(dest="member_command", metavar="COMMAND", required=True)
     command = inner.add_parser(
         "list", help="list the members", parents=[common], allow_abbrev=False
@@ -28,7 +28,8 @@ def add_commands(
         "--consistency",
         default="l",
         metavar="l|s",
-        help="l for linearizable; s for serializable, which is faster but may be stale",
+        help="read consistency: l (linearizable) or s (serializable); serializable reads are "
+        "faster but may return stale data",
     )
     command.set_defaults(run=_list)
     command = inner.add_parser(
@@ -50,12 +51,12 @@ def add_commands(
         ("promote", _promote, "promote a learner to a voting member"),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
-        command.add_argument("member", help="member id in hex")
+        command.add_argument("member", help="member ID in hexadecimal")
         command.set_defaults(run=run)
     command = inner.add_parser(
         "update", help="change a member's peer URLs", parents=[common], allow_abbrev=False
     )
-    command.add_argument("member", help="member id in hex")
+    command.add_argument("member", help="member ID in hexadecimal")
     command.add_argument(
         "--peer-urls",
         default="",

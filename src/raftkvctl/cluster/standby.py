@@ -47,11 +47,21 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare the family."""
-    standby = commands.add_parser("standby", help="a cluster that follows another one")
+    standby = commands.add_parser(
+        "standby", help="manage a standby cluster, which replicates a primary cluster"
+    )
     inner = standby.add_subparsers(dest="standby_command", metavar="COMMAND", required=True)
     for name, run, text in (
-        ("status", _status, "print this cluster's role and replication lag"),
-        ("promote", _promote, "stop writes on the primary, then take over"),
+        (
+            "status",
+            _status,
+            "print whether this cluster is a primary or a standby, and its replication lag",
+        ),
+        (
+            "promote",
+            _promote,
+            "stop writes on the primary, then make this standby the new primary",
+        ),
         ("retire", _retire, "stop accepting writes, so that this cluster can become a standby"),
     ):
         command = inner.add_parser(name, help=text, parents=[common], allow_abbrev=False)
@@ -60,12 +70,14 @@ def add_commands(
             command.add_argument(
                 "--force",
                 action="store_true",
-                help="take over without the primary; unreplicated writes are lost",
+                help="promote even if the primary is unreachable; writes that were not yet "
+                "replicated are lost",
             )
             command.add_argument(
                 "--dry-run",
                 action="store_true",
-                help="check whether it would work, and estimate the write downtime",
+                help="only check whether the promotion would succeed, and estimate how long "
+                "writes would be unavailable",
             )
 
 

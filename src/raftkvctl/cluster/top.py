@@ -60,17 +60,22 @@ def add_commands(
     """Declare ``top``."""
     command = commands.add_parser(
         "top",
-        help="show requests by client, user, method and prefix, until Ctrl-C",
+        help="show live request statistics by client, user, method and key prefix",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
-    add("--cluster", action="store_true", help="include all members, not only the endpoints")
+    add(
+        "--cluster",
+        action="store_true",
+        help="include all members of the cluster, not only those in --endpoints",
+    )
     add("--interval", type=float, default=2.0, metavar="S", help="seconds between updates")
     add(
         "--once",
         action="store_true",
-        help="print once and exit; implied by -w json and by redirected output",
+        help="print one report and exit; this is the default with -w json or when output is "
+        "redirected",
     )
     command.set_defaults(run=_top)
 

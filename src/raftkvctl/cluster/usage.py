@@ -30,13 +30,19 @@ def add_commands(
         allow_abbrev=False,
     )
     add = command.add_argument
-    add("prefix", nargs="?", default="", help="only keys with this prefix")
+    add("prefix", nargs="?", default="", help="count only the keys with this prefix")
     add(
         "--depth", type=int, default=0, metavar="N",
-        help="number of path segments after the prefix to group by; "
-        "default: one, or the Kubernetes resource",
+        help="group keys by the first N path segments after the prefix (default: 1; Kubernetes "
+        "keys are grouped by resource type)",
     )  # fmt: skip
-    add("--limit", type=int, default=LISTED, metavar="N", help="groups to list; 0 for all")
+    add(
+        "--limit",
+        type=int,
+        default=LISTED,
+        metavar="N",
+        help="maximum number of prefixes to list; 0 lists all",
+    )
     command.set_defaults(run=_usage)
 
 

@@ -61,21 +61,25 @@ def _add_auth(
 def _add_user(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
-    add = _family(commands, common, "user", "users and their roles")
+    add = _family(commands, common, "user", "manage users and their roles")
     command = add("add", _user_add, "create a user")
     command.add_argument("name", metavar="NAME[:PASSWORD]")
-    command.add_argument("--new-user-password", default=None, help="password, instead of a prompt")
     command.add_argument(
-        "--no-password", action="store_true", help="the user logs in by certificate only"
+        "--new-user-password", default=None, help="use this password instead of prompting for it"
+    )
+    command.add_argument(
+        "--no-password",
+        action="store_true",
+        help="create a user who can authenticate only with a client certificate",
     )
     _add_interactive(command)
     add("delete", _user_delete, "delete a user", "name")
     command = add("get", _user_get, "print a user's roles", "name")
     command.add_argument(
-        "--detail", action="store_true", help="print the permissions of the roles"
+        "--detail", action="store_true", help="also print the permissions of each role"
     )
     add("list", _user_list, "list all users")
-    _add_interactive(add("passwd", _user_passwd, "change a password", "name"))
+    _add_interactive(add("passwd", _user_passwd, "change a user's password", "name"))
     add("grant-role", _user_grant_role, "grant a role to a user", "name", "role")
     add("revoke-role", _user_revoke_role, "revoke a role from a user", "name", "role")
 
@@ -83,7 +87,7 @@ def _add_user(
 def _add_role(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
-    add = _family(commands, common, "role", "roles and their permissions")
+    add = _family(commands, common, "role", "manage roles and their permissions")
     add("add", _role_add, "create a role", "name")
     add("delete", _role_delete, "delete a role", "name")
     add("get", _role_get, "print a role's permissions", "name")
@@ -96,9 +100,11 @@ def _add_role(
     )
     for command in (grant, revoke):
         command.add_argument("range_end", nargs="?", default="")
-        command.add_argument("--prefix", action="store_true", help="all keys with this prefix")
         command.add_argument(
-            "--from-key", action="store_true", help="this key and all that follow it"
+            "--prefix", action="store_true", help="select all keys that begin with KEY"
+        )
+        command.add_argument(
+            "--from-key", action="store_true", help="select KEY and all keys that sort after it"
         )
 
 
@@ -108,7 +114,8 @@ def _add_interactive(command: argparse.ArgumentParser) -> None:
         nargs="?",
         const="true",
         default="true",
-        help="ask for the password twice; =false reads one line of standard input",
+        help="prompt for the password; with --interactive=false, read the password from standard "
+        "input",
     )
 
 

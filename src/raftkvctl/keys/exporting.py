@@ -28,11 +28,17 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare ``export``."""
-    text = "print the keys under a prefix as JSON Lines, for `import`"
+    text = "print the keys under a prefix in the JSON Lines format that `import` reads"
     command = commands.add_parser("export", help=text, parents=[common], allow_abbrev=False)
-    command.add_argument("prefix", help='such as app/; "" exports all keys')
     command.add_argument(
-        "--rev", type=int, default=0, metavar="N", help="export this revision, not the latest"
+        "prefix", help='prefix to export, such as app/; use "" to export all keys'
+    )
+    command.add_argument(
+        "--rev",
+        type=int,
+        default=0,
+        metavar="N",
+        help="export the keys as they were at this revision (default: the latest)",
     )
     # People type it as they do with `get`.
     command.add_argument("--prefix", dest="_", action="store_true", help=argparse.SUPPRESS)

@@ -45,20 +45,34 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare ``import``."""
-    text = "write the keys of a file from `export` or `etcdctl get -w json`"
+    text = "import keys from a file written by `export` or `etcdctl get -w json`"
     command = commands.add_parser("import", help=text, parents=[common], allow_abbrev=False)
     add = command.add_argument
-    add("file", help="- reads standard input")
-    add("--prefix", default="", help="import only the file's keys with this prefix")
+    add("file", help="file to import, or - for standard input")
+    add("--prefix", default="", help="import only the keys that have this prefix")
     add(
         "--dest-prefix", default=None, metavar="PREFIX",
-        help="replace --prefix with this; without --prefix, put it before each key",
+        help="replace --prefix with this prefix; if --prefix is not given, prepend this prefix "
+        "to each key",
     )  # fmt: skip
-    add("--overwrite", action="store_true", help="replace keys that have a different value")
-    add("--ignore-lease", action="store_true", help="write keys that had a lease, without one")
+    add(
+        "--overwrite",
+        action="store_true",
+        help="overwrite existing keys that have a different value",
+    )
+    add(
+        "--ignore-lease",
+        action="store_true",
+        help="also import keys that had a lease; they are written without a lease",
+    )
     add("--dry-run", action="store_true", help="only show what would change")
     add("--yes", "-y", action="store_true", help="do not ask for confirmation")
-    add("--verbose", "-v", action="store_true", help=f"list all keys, not the first {LISTED_MAX}")
+    add(
+        "--verbose",
+        "-v",
+        action="store_true",
+        help=f"list all keys instead of only the first {LISTED_MAX}",
+    )
     add(
         "--max-txn-ops", type=int, default=TXN_OPERATIONS_MAX, metavar="N",
         help="maximum number of keys in one transaction",

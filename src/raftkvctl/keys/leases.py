@@ -32,7 +32,7 @@ def add_commands(
     commands: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     """Declare the family."""
-    lease = commands.add_parser("lease", help="leases")
+    lease = commands.add_parser("lease", help="manage leases")
     inner = lease.add_subparsers(dest="lease_command", metavar="COMMAND", required=True)
     command = inner.add_parser("grant", help="grant a lease", parents=[common], allow_abbrev=False)
     command.add_argument("ttl", metavar="SECONDS")
@@ -58,7 +58,7 @@ def add_commands(
         "keep-alive", help="keep a lease alive", parents=[common], allow_abbrev=False
     )
     command.add_argument("lease", metavar="ID")
-    command.add_argument("--once", action="store_true", help="renew once and exit")
+    command.add_argument("--once", action="store_true", help="renew the lease once and exit")
     command.set_defaults(run=_keep_alive)
 
 

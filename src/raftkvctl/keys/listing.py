@@ -23,9 +23,17 @@ def add_commands(
     """Declare ``ls``."""
     text = "list the keys and folders directly under a prefix"
     command = commands.add_parser("ls", help=text, parents=[common], allow_abbrev=False)
-    command.add_argument("prefix", nargs="?", default="", help="such as /registry/; default: all")
     command.add_argument(
-        "--separator", default="/", metavar="TEXT", help="separator between levels"
+        "prefix",
+        nargs="?",
+        default="",
+        help="prefix to list, such as /registry/ (default: the top level)",
+    )
+    command.add_argument(
+        "--separator",
+        default="/",
+        metavar="TEXT",
+        help="text that separates folder names within a key",
     )
     command.set_defaults(run=_run)
 

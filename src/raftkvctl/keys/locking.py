@@ -40,7 +40,7 @@ def add_commands(
     command.set_defaults(run=_lock)
     command = commands.add_parser(
         "elect",
-        help="take part in an election, or observe it",
+        help="campaign in a named leader election, or observe the election",
         parents=[common],
         allow_abbrev=False,
     )

@@ -30,26 +30,39 @@ def add_commands(
 ) -> None:
     """Declare ``make-mirror``."""
     command = commands.add_parser(
-        "make-mirror", help="copy keys to another cluster, and follow their changes", parents=[common],
-        allow_abbrev=False,
+        "make-mirror", help="copy keys to another cluster, and keep replicating their changes",
+        parents=[common], allow_abbrev=False,
     )  # fmt: skip
     add = command.add_argument
     add("destination", metavar="ENDPOINTS")
     add("--prefix", default="", help="copy only keys with this prefix")
-    add("--dest-prefix", default="", help="replace --prefix with this at the destination")
+    add(
+        "--dest-prefix",
+        default="",
+        help="replace --prefix with this prefix in the destination's keys",
+    )
     add(
         "--rev",
         type=int,
         default=0,
         metavar="N",
-        help="start at this revision, without copying older keys",
+        help="skip the initial copy, and replicate changes starting at this revision",
     )
     add(
         "--max-txn-ops", type=int, default=TXN_OPERATIONS_MAX, metavar="N",
         help="maximum number of changes in one transaction",
     )  # fmt: skip
-    add("--no-dest-prefix", action="store_true", help="drop --prefix at the destination")
-    add("--dest-cacert", default="", metavar="FILE", help="CA certificates of the destination")
+    add(
+        "--no-dest-prefix",
+        action="store_true",
+        help="remove --prefix from the keys written to the destination",
+    )
+    add(
+        "--dest-cacert",
+        default="",
+        metavar="FILE",
+        help="CA certificates for verifying the destination cluster",
+    )
     add("--dest-cert", default="", metavar="FILE", help="client certificate for the destination")
     add("--dest-key", default="", metavar="FILE", help="private key for --dest-cert")
     add(
@@ -59,7 +72,12 @@ def add_commands(
         const="true",
         help="ignored; accepted for compatibility",
     )
-    add("--dest-user", default="", metavar="NAME[:PASSWORD]", help="user at the destination")
+    add(
+        "--dest-user",
+        default="",
+        metavar="NAME[:PASSWORD]",
+        help="user name for the destination cluster",
+    )
     add("--dest-password", default="", help="password of --dest-user")
     command.set_defaults(run=_make_mirror)
 

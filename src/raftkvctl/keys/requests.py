@@ -22,43 +22,60 @@ def add_arguments(name: str, command: argparse.ArgumentParser) -> None:
     add = command.add_argument
     add("key")
     if name == "put":
-        add("value", nargs="?", help="read from standard input if absent")
+        add("value", nargs="?", help="value to write; read from standard input if omitted")
         add("--prev-kv", action="store_true", help="print the previous value")
-        add("--ignore-value", action="store_true", help="keep the value, change the lease")
-        add("--ignore-lease", action="store_true", help="keep the lease, change the value")
-        add("--lease", default="0", help="lease id in hex")
+        add(
+            "--ignore-value",
+            action="store_true",
+            help="keep the key's current value, and change only its lease",
+        )
+        add(
+            "--ignore-lease",
+            action="store_true",
+            help="keep the key's current lease, and change only its value",
+        )
+        add("--lease", default="0", help="ID of the lease to attach to the key, in hexadecimal")
         return
     add("range_end", nargs="?", default="", help="end of the range (exclusive)")
-    add("--prefix", action="store_true", help="all keys with this prefix")
-    add("--from-key", action="store_true", help="this key and all that follow it")
+    add("--prefix", action="store_true", help="select all keys that begin with KEY")
+    add("--from-key", action="store_true", help="select KEY and all keys that sort after it")
     if name == "del":
         add("--prev-kv", action="store_true", help="print the deleted keys and values")
         add("--range", action="store_true", help="ignored; accepted for compatibility")
         return
-    add("--limit", type=int, default=0, metavar="N", help="maximum number of keys")
-    add("--rev", type=int, default=0, metavar="N", help="read the state at this revision")
-    add("--order", default="", metavar="ASCEND|DESCEND", help="direction of the sort")
+    add("--limit", type=int, default=0, metavar="N", help="maximum number of keys to return")
+    add(
+        "--rev", type=int, default=0, metavar="N",
+        help="read the keys as they were at this revision",
+    )  # fmt: skip
+    add("--order", default="", metavar="ASCEND|DESCEND", help="sort order")
     add(
         "--sort-by", default="", metavar="CREATE|KEY|MODIFY|VALUE|VERSION", help="field to sort by"
     )
     add(
-        "--consistency",
-        default="l",
-        metavar="l|s",
-        help="l for linearizable; s for serializable, which is faster but may be stale",
-    )
+        "--consistency", default="l", metavar="l|s",
+        help="read consistency: l (linearizable) or s (serializable); serializable reads are "
+        "faster but may return stale data",
+    )  # fmt: skip
     add("--keys-only", action="store_true", help="print keys without their values")
     add(
         "--count-only",
         action="store_true",
-        help="print only the count; needs -w fields or -w json",
+        help="print only the number of keys; requires -w fields or -w json",
     )
     add("--print-value-only", action="store_true", help="print values without their keys")
     for what, text in (("create", "created"), ("mod", "last modified")):
         for bound, words in (("min", "or later"), ("max", "or earlier")):
             flag = f"--{bound}-{what}-rev"
-            add(flag, type=int, default=0, metavar="N", help=f"keys {text} at revision N {words}")
-    add("--stream", action="store_true", help="stream a large range with RangeStream")
+            add(
+                flag, type=int, default=0, metavar="N",
+                help=f"return only keys {text} at revision N {words}",
+            )  # fmt: skip
+    add(
+        "--stream",
+        action="store_true",
+        help="receive a large range in chunks, using the RangeStream RPC",
+    )
 
 
 def to_bytes(text: str) -> bytes:

@@ -40,13 +40,13 @@ def add_commands(
     """Declare ``watch``."""
     command = commands.add_parser(
         "watch",
-        help="print changes as they happen, or run a command for each (-- COMMAND ...)",
+        help="print changes as they happen, or run the command given after -- for each change",
         parents=[common],
         allow_abbrev=False,
     )
     _add_arguments(command)
     command.add_argument(
-        "--interactive", "-i", action="store_true", help="read watches from standard input"
+        "--interactive", "-i", action="store_true", help="read watch requests from standard input"
     )
     command.set_defaults(run=_watch, takes_exec=True)
 
@@ -54,11 +54,13 @@ def add_commands(
 def _add_arguments(command: argparse.ArgumentParser) -> None:
     command.add_argument("words", nargs="*", metavar="KEY [RANGE_END]")
     add = command.add_argument
-    add("--prefix", action="store_true", help="all keys with the prefix KEY")
-    add("--rev", type=int, default=0, metavar="N", help="start with the changes of this revision")
+    add("--prefix", action="store_true", help="watch all keys that begin with KEY")
+    add("--rev", type=int, default=0, metavar="N", help="start watching at this revision")
     add("--prev-kv", action="store_true", help="print the previous values as well")
     add(
-        "--progress-notify", action="store_true", help="print progress notifications of the server"
+        "--progress-notify",
+        action="store_true",
+        help="print the server's periodic progress notifications",
     )
 
 

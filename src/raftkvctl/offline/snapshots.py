@@ -32,7 +32,7 @@ def add_commands(
     inner = snapshot.add_subparsers(dest="snapshot_command", metavar="COMMAND", required=True)
     command = inner.add_parser(
         "save",
-        help="save a snapshot of one endpoint in a file or a repository",
+        help="save a snapshot from one endpoint to a file or a backup repository",
         parents=[common],
         allow_abbrev=False,
     )
@@ -49,7 +49,7 @@ def add_commands(
     command.set_defaults(run=_snapshot_status)
     command = inner.add_parser(
         "restore",
-        help="restore a snapshot or a repository into a new data directory",
+        help="create a new data directory from a snapshot file or a backup repository",
         parents=[common],
         allow_abbrev=False,
     )
@@ -58,7 +58,8 @@ def add_commands(
     command.set_defaults(run=_snapshot_restore)
     command = inner.add_parser(
         "replay",
-        help="apply archived changes to a snapshot, and write a new one that etcd can read too",
+        help="apply archived changes to a snapshot, and save the result as a new etcd-compatible "
+        "snapshot",
         parents=[common],
         allow_abbrev=False,
     )
@@ -71,16 +72,19 @@ def _add_save_flags(command: argparse.ArgumentParser) -> None:
     add = command.add_argument
     add(
         "file", type=parse_source,
-        help="- for standard output, or the URL of a repository: s3://… or file://…",
+        help="file to write, - for standard output, or the URL of a backup repository (s3://… or "
+        "file://…)",
     )  # fmt: skip
     add_key_flags(command, writes=True)
     add(
         "--keep", type=int, default=None, metavar="N",
-        help="save it in the repository's scheduled/, and keep the newest N there with their changes",
+        help="save the snapshot in the repository's scheduled/ folder, and keep only the newest "
+        "N snapshots there, with the changes archived after them",
     )  # fmt: skip
     add(
         "--recovery-window", default=None, metavar="30d",
-        help="also keep what a restore to any time in this window needs",
+        help="also keep the snapshots and changes needed to restore to any time within this "
+        "period",
     )  # fmt: skip
 
 
@@ -88,15 +92,16 @@ def _add_repository_commands(
     inner: Commands[argparse.ArgumentParser], common: argparse.ArgumentParser
 ) -> None:
     command = inner.add_parser(
-        "list", help="list the snapshots of repositories, and the times that they can restore",
+        "list",
+        help="list the snapshots in a backup repository, and the time ranges that can be restored",
         parents=[common], allow_abbrev=False,
     )  # fmt: skip
-    command.add_argument("url", help="s3://BUCKET/PREFIX or file:///FOLDER")
+    command.add_argument("url", help="URL of the repository: s3://BUCKET/PREFIX or file:///FOLDER")
     add_key_flags(command)
     command.set_defaults(run=_snapshot_list)
     command = inner.add_parser(
-        "verify", help="check every file that a restore would read", parents=[common],
-        allow_abbrev=False,
+        "verify", help="check the integrity of every file that a restore would read",
+        parents=[common], allow_abbrev=False,
     )  # fmt: skip
     _add_source(command)
     command.set_defaults(run=_snapshot_verify)
@@ -105,7 +110,8 @@ def _add_repository_commands(
 def _add_source(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "file", type=parse_source,
-        help="a snapshot, or the URL of a repository (for its latest state) or of a snapshot in it",
+        help="snapshot file, URL of a snapshot in a backup repository, or URL of a repository; a "
+        "repository URL selects the latest data by default",
     )  # fmt: skip
     archived.add_flags(command)
     add_key_flags(command)
@@ -115,17 +121,19 @@ def _add_restore_flags(command: argparse.ArgumentParser) -> None:
     command.add_argument("--name", default="default", help="name of the restored member")
     command.add_argument("--data-dir", default="", help="new data directory; default: NAME.etcd")
     command.add_argument(
-        "--wal-dir", default="", help="directory of the log, if it is outside the data directory"
+        "--wal-dir",
+        default="",
+        help="directory of the write-ahead log, if the log is outside the data directory",
     )
     command.add_argument(
         "--initial-cluster",
         default="default=http://localhost:2380",
-        help="NAME=URL of every member of the new cluster",
+        help="all members of the new cluster, as comma-separated NAME=PEER-URL pairs",
     )
     command.add_argument(
         "--initial-cluster-token",
         default="etcd-cluster",
-        help="token that distinguishes the new cluster",
+        help="unique token that distinguishes the new cluster from other clusters",
     )
     command.add_argument(
         "--initial-advertise-peer-urls",
@@ -135,16 +143,22 @@ def _add_restore_flags(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--skip-hash-check",
         action="store_true",
-        help="accept a file without a hash, such as a copied database",
+        help="skip the snapshot's integrity check; required for a database file copied from a "
+        "data directory",
     )
     command.add_argument(
-        "--bump-revision", type=int, default=0, metavar="N", help="raise all revisions by N"
+        "--bump-revision",
+        type=int,
+        default=0,
+        metavar="N",
+        help="increase the latest revision by N after the restore; requires --mark-compacted",
     )
     command.add_argument("--initial-memory-map-size", type=int, default=0, help=argparse.SUPPRESS)
     command.add_argument(
         "--mark-compacted",
         action="store_true",
-        help="mark all revisions before the new one as compacted",
+        help="mark all revisions before the increased revision as compacted; requires "
+        "--bump-revision",
     )
 
 
@@ -156,7 +170,12 @@ def _add_hashkv(
         allow_abbrev=False,
     )  # fmt: skip
     command.add_argument("file", type=Path)
-    command.add_argument("--rev", type=int, default=0, help="default: the last revision")
+    command.add_argument(
+        "--rev",
+        type=int,
+        default=0,
+        help="hash the history up to this revision (default: the snapshot's last revision)",
+    )
     command.set_defaults(run=_hashkv)
 
 

@@ -20,13 +20,19 @@ def add_flags(command: argparse.ArgumentParser) -> None:
     add = command.add_argument
     add(
         "--changes", type=Path, default=None, metavar="DIR",
-        help="apply the changes from this `archive` directory",
+        help="replay the changes in this directory, written by `raftkvctl archive`",
     )  # fmt: skip
-    add("--to-revision", type=int, default=0, metavar="N", help="the last change to replay")
+    add(
+        "--to-revision",
+        type=int,
+        default=0,
+        metavar="N",
+        help="replay changes up to and including this revision",
+    )
     add(
         "--to-time", default=None, metavar="TIME",
-        help='only what was there when this second began: "2026-12-18 14:03:20" is UTC, '
-        '"2026-12-18 15:03:20+01:00" has an offset',
+        help='replay only the changes made before this time, such as "2026-12-18 14:03:20"; the '
+        "time is in UTC unless you add an offset such as +01:00",
     )  # fmt: skip
 
 

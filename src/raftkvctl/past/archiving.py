@@ -28,20 +28,26 @@ def add_commands(
     """Declare ``archive``."""
     command = commands.add_parser(
         "archive",
-        help="archive every change to a directory or repository, for `snapshot restore`",
+        help="continuously save all changes in a directory or backup repository, for "
+        "point-in-time recovery with `snapshot restore`",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
-    add("folder", type=parse_source, help="or the URL of a repository: s3://… or file://…")
+    add(
+        "folder",
+        type=parse_source,
+        help="directory to write to, or the URL of a backup repository (s3://… or file://…)",
+    )
     add("--age", default="10s", metavar="10s", help="maximum delay before a change is archived")
     add(
         "--rev", type=int, default=0, metavar="N",
-        help="first revision to archive; default: the next one",
+        help="first revision to archive (default: the cluster's next revision)",
     )  # fmt: skip
     add(
         "--verify", action="store_true",
-        help="check the archive for gaps and damage, and which snapshots it can continue",
+        help="check the archive for gaps and damage, and report which SNAPSHOTS its changes can "
+        "be applied to",
     )  # fmt: skip
     add("snapshots", type=Path, nargs="*", help="snapshot files to check with --verify")
     add(

@@ -15,12 +15,14 @@ def add_key_flags(command: argparse.ArgumentParser, *, writes: bool = False) -> 
     """Declare the key of a repository."""
     command.add_argument(
         "--encryption-key-file", default=None, metavar="FILE",
-        help="file with the key of an encrypted repository; also ETCDCTL_ENCRYPTION_KEY_FILE",
+        help="file with the encryption key of the backup repository (environment variable: "
+        "ETCDCTL_ENCRYPTION_KEY_FILE)",
     )  # fmt: skip
     if writes:
         command.add_argument(
             "--new-key", action="store_true",
-            help="write although the repository's newest backup has another key",
+            help="write to the repository even if its newest backup uses a different encryption "
+            "key",
         )  # fmt: skip
 
 
@@ -28,7 +30,8 @@ def add_backup_flags(command: argparse.ArgumentParser) -> None:
     """Declare the backup from which a command reads keys."""
     command.add_argument(
         "--backup", type=parse_source, default=None, metavar="FILE|URL",
-        help="read from a snapshot file, or from a repository at s3://… or file://…",
+        help="read the keys from a snapshot file, or from a backup repository (s3://… or "
+        "file://…)",
     )  # fmt: skip
     add_key_flags(command)
 
@@ -38,5 +41,6 @@ def add_get_flags(command: argparse.ArgumentParser) -> None:
     add_backup_flags(command)
     command.add_argument(
         "--time", default=None, metavar="TIME",
-        help="with --backup URL: read the state when this second began, UTC unless it has an offset",
+        help="read the keys as they were at this time (UTC unless you add an offset); requires "
+        "--backup with a repository URL",
     )  # fmt: skip

@@ -47,12 +47,12 @@ def add_commands(
     )
     add = command.add_argument
     add("key")
-    add("--prefix", action="store_true", help="all keys with this prefix")
-    add("--limit", type=int, default=0, metavar="N", help="only the newest N revisions")
+    add("--prefix", action="store_true", help="select all keys that begin with KEY")
+    add("--limit", type=int, default=0, metavar="N", help="print only the newest N revisions")
     add("--print-value-only", action="store_true", help="print values without their keys")
     add(
         "--changes", type=Path, default=None, metavar="DIR",
-        help="directory from `archive`, for compacted revisions",
+        help="read compacted revisions from this directory, written by `raftkvctl archive`",
     )  # fmt: skip
     command.set_defaults(run=_history, range_end="", from_key=False)
 

@@ -46,30 +46,36 @@ def add_commands(
     """Declare ``revert``."""
     command = commands.add_parser(
         "revert",
-        help="restore keys to an earlier revision",
+        help="restore keys to the values they had at an earlier revision or time",
         parents=[common],
         allow_abbrev=False,
     )
     add = command.add_argument
     add("key")
-    add("--prefix", action="store_true", help="all keys with this prefix")
-    add("--to-revision", type=int, default=0, metavar="N", help="revision to restore")
+    add("--prefix", action="store_true", help="select all keys that begin with KEY")
+    add(
+        "--to-revision",
+        type=int,
+        default=0,
+        metavar="N",
+        help="restore the values that the keys had at this revision",
+    )
     add(
         "--to-time", default=None, metavar="TIME",
-        help="restore the state at the start of this second; UTC unless it has an offset",
+        help="restore the values that the keys had at this time (UTC unless you add an offset)",
     )  # fmt: skip
     add(
         "--changes", type=Path, default=None, metavar="DIR",
-        help="directory from `archive`, for compacted revisions",
+        help="read compacted revisions from this directory, written by `raftkvctl archive`",
     )  # fmt: skip
     add_backup_flags(command)
     add("--dry-run", action="store_true", help="only show what would change")
     add("--yes", "-y", action="store_true", help="do not ask for confirmation")
-    add("--verbose", "-v", action="store_true", help="list every key")
+    add("--verbose", "-v", action="store_true", help="list every affected key")
     add(
         "--ignore-lease",
         action="store_true",
-        help="if a key's lease has ended, write it without one",
+        help="if a key's lease has expired or was revoked, restore the key without a lease",
     )
     add(
         "--max-txn-ops", type=int, default=TXN_OPERATIONS_MAX, metavar="N",

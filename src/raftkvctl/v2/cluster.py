@@ -30,10 +30,12 @@ def add_commands(
         parents=[common],
         allow_abbrev=False,
     )
-    command.add_argument("--forever", "-f", action="store_true", help="repeat every ten seconds")
+    command.add_argument(
+        "--forever", "-f", action="store_true", help="repeat the check every ten seconds"
+    )
     command.set_defaults(run=_cluster_health)
     command = commands.add_parser(
-        "backup", help="copy a member's directory", parents=[common], allow_abbrev=False
+        "backup", help="back up a member's data directory", parents=[common], allow_abbrev=False
     )
     command.add_argument(
         "--data-dir", default="", metavar="DIR", help="the member's data directory"
@@ -42,7 +44,7 @@ def add_commands(
         "--wal-dir",
         default="",
         metavar="DIR",
-        help="directory of the log, if it is outside the data directory",
+        help="directory of the write-ahead log, if the log is outside the data directory",
     )
     command.add_argument(
         "--backup-dir", default="", metavar="DIR", help="directory to write the backup to"
@@ -51,13 +53,13 @@ def add_commands(
         "--backup-wal-dir",
         default="",
         metavar="DIR",
-        help="separate directory for the backup's log",
+        help="separate directory for the backup's write-ahead log",
     )
     command.add_argument(
         "--with-v3", action="store_true", help="ignored; v3 data is always included"
     )
     command.set_defaults(run=_backup)
-    member = commands.add_parser("member", help="members of the cluster")
+    member = commands.add_parser("member", help="manage the members of the cluster")
     inner = member.add_subparsers(dest="member_command", metavar="COMMAND", required=True)
     for name, run, text, words in (
         ("list", _member_list, "list the members", ()),

@@ -40,40 +40,42 @@ def add_commands(parser: argparse.ArgumentParser, common: argparse.ArgumentParse
             help="create a sequentially numbered key in the directory",
         )
         flag("--swap-with-value", default=None, help="write only if the key has this value")
-        flag("--swap-with-index", default=None, help="write only if the key has this index")
+        flag("--swap-with-index", default=None, help="write only if modifiedIndex has this value")
     flag = add("get", _get, "read a key", "key")
     flag("--sort", action="store_true", help="sort the result")
-    flag("--quorum", "-q", action="store_true", help="read linearizably")
+    flag("--quorum", "-q", action="store_true", help="perform a linearizable (quorum) read")
     flag = add("ls", _ls, "list a directory", "key")
     flag("--recursive", "-r", action="store_true", help="include everything below the key")
     flag("--sort", action="store_true", help="sort the result")
-    flag("--quorum", "-q", action="store_true", help="read linearizably")
-    flag("-p", action="store_true", dest="slash", help="append a slash to directories")
+    flag("--quorum", "-q", action="store_true", help="perform a linearizable (quorum) read")
+    flag("-p", action="store_true", dest="slash", help="append a slash to directory names")
     for name, text in (
         ("mkdir", "create a directory"),
-        ("setdir", "create a directory, or replace a key with one"),
+        ("setdir", "create a directory, or replace an existing key with a directory"),
         ("updatedir", "change the time to live of a directory"),
     ):
         flag = add(name, _mkdir, text, "key")
         flag("--ttl", type=int, default=0, metavar="SECONDS", help="seconds until the key expires")
     flag = add("rm", _rm, "remove a key or a directory", "key")
     flag("--recursive", "-r", action="store_true", help="include everything below the key")
-    flag("--dir", action="store_true", help="remove an empty directory too")
+    flag("--dir", action="store_true", help="remove KEY even if it is an empty directory")
     flag("--with-value", default=None, help="remove only if the key has this value")
-    flag("--with-index", default=None, help="remove only if the key has this index")
+    flag("--with-index", default=None, help="remove only if modifiedIndex has this value")
     add("rmdir", _rmdir, "remove an empty directory", "key")
-    flag = add("watch", _watch, "wait for a change", "key")
+    flag = add("watch", _watch, "wait for a key to change", "key")
     flag("--recursive", "-r", action="store_true", help="include everything below the key")
     flag("--forever", "-f", action="store_true", help="keep watching after the first change")
-    flag("--after-index", type=int, default=0, help="start after this index")
+    flag("--after-index", type=int, default=0, help="watch changes after this index")
     command = commands.add_parser(
-        "exec-watch", help="run a command at each change", parents=[common], allow_abbrev=False
+        "exec-watch", help="run a command when a key changes", parents=[common], allow_abbrev=False
     )
     command.add_argument("words", nargs="*", metavar="KEY COMMAND ...")
     command.add_argument(
         "--recursive", "-r", action="store_true", help="include everything below the key"
     )
-    command.add_argument("--after-index", type=int, default=0, help="start after this index")
+    command.add_argument(
+        "--after-index", type=int, default=0, help="watch changes after this index"
+    )
     command.set_defaults(run=_exec_watch, takes_exec=True)
     v2_cluster.add_commands(commands, common)
     v2_users.add_commands(commands, common)

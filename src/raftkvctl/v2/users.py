@@ -24,7 +24,7 @@ def add_commands(
     """Declare the three families."""
     families = {
         "user": (
-            "users and their roles",
+            "manage users and their roles",
             {
                 "add": (_user_add, "create a user"),
                 "get": (_user_get, "print a user's roles"),
@@ -32,11 +32,11 @@ def add_commands(
                 "remove": (_user_remove, "delete a user"),
                 "grant": (_user_grant, "grant roles to a user"),
                 "revoke": (_user_grant, "revoke roles from a user"),
-                "passwd": (_user_passwd, "change a password"),
+                "passwd": (_user_passwd, "change a user's password"),
             },
         ),
         "role": (
-            "roles and their rights",
+            "manage roles and their permissions",
             {
                 "add": (_role_add, "create a role"),
                 "get": (_role_get, "print a role's permissions"),
@@ -70,11 +70,13 @@ def add_commands(
                     "--roles", action="append", default=[], help="role names, separated by commas"
                 )
             if family == "role" and name in ("grant", "revoke"):
-                command.add_argument("--path", default="", help="key, or prefix that ends in *")
+                command.add_argument(
+                    "--path", default="", help="a key, or a key prefix followed by *"
+                )
                 command.add_argument("--read", action="store_true", help="permission to read")
                 command.add_argument("--write", action="store_true", help="permission to write")
                 command.add_argument(
-                    "--readwrite", "--rw", action="store_true", help="both permissions"
+                    "--readwrite", "--rw", action="store_true", help="permission to read and write"
                 )
 
 

@@ -133,12 +133,17 @@ def _parser() -> argparse.ArgumentParser:
         prog="raftkvd grpc-proxy", description="a gRPC proxy", allow_abbrev=False
     )
     commands = parser.add_subparsers(dest="command", required=True)
-    start = commands.add_parser("start", help="pass gRPC calls on to members", allow_abbrev=False)
+    start = commands.add_parser(
+        "start", help="start a proxy that forwards gRPC calls to the members", allow_abbrev=False
+    )
     add = start.add_argument
     add("--listen-addr", default="127.0.0.1:23790", help="address to listen on")
-    add("--endpoints", default="127.0.0.1:2379", help="members: HOST:PORT,... or URLs")
-    add("--advertise-client-url", default="127.0.0.1:23790", help="URL to return from MemberList")
-    add("--namespace", default="", help="prefix to add to all keys, hidden from clients")
+    add("--endpoints", default="127.0.0.1:2379", help="comma-separated member addresses or URLs")
+    add(
+        "--advertise-client-url", default="127.0.0.1:23790",
+        help="client URL that the proxy reports in MemberList responses",
+    )  # fmt: skip
+    add("--namespace", default="", help="prefix that the proxy transparently adds to all keys")
     add("--cacert", default="", help="CA certificates to verify members")
     add("--cert", default="", help="client certificate to present to members")
     add("--key", default="", help="private key for --cert")
@@ -147,21 +152,30 @@ def _parser() -> argparse.ArgumentParser:
     add("--key-file", default="", help="private key for --cert-file")
     add("--trusted-ca-file", default="", help="CA certificates to verify clients")
     add("--client-crl-file", default="", help="revocation list for client certificates")
-    add("--listen-cipher-suites", default="", help="TLS 1.2 cipher suites, using Go's names")
-    add("--max-concurrent-streams", type=int, default=8192, help="maximum calls per client")
+    add("--listen-cipher-suites", default="", help="allowed TLS 1.2 cipher suites, as named in Go")
+    add(
+        "--max-concurrent-streams", type=int, default=8192,
+        help="maximum concurrent calls per client connection",
+    )  # fmt: skip
     add("--metrics-addr", default="", help="additional URL for /health and /metrics")
-    add("--endpoints-auto-sync-interval", default="0s", help="member list refresh interval")
+    add(
+        "--endpoints-auto-sync-interval", default="0s",
+        help="how often to update the endpoints from the member list; 0s disables updates",
+    )  # fmt: skip
     add("--tls-min-version", default="", choices=_VERSIONS, help="minimum TLS version for clients")
     add("--tls-max-version", default="", choices=_VERSIONS, help="maximum TLS version for clients")
-    add("--grpc-keepalive-interval", default="2h", help="idle time before a ping")
-    add("--grpc-keepalive-timeout", default="20s", help="time to wait for a ping's reply")
+    add("--grpc-keepalive-interval", default="2h", help="ping clients after this much idle time")
+    add("--grpc-keepalive-timeout", default="20s", help="how long to wait for a reply to a ping")
     add("--grpc-keepalive-min-time", help="ignored; clients may ping at any rate")
     _add_switch(add, "auto-tls", "generate a self-signed server certificate")
-    add("--self-signed-cert-validity", type=int, default=1, help="validity in years")
+    add(
+        "--self-signed-cert-validity", type=int, default=1,
+        help="validity period of the self-signed certificate, in years",
+    )  # fmt: skip
     add("--data-dir", default="default.proxy", help="directory for the self-signed certificate")
     for name in ("--max-send-bytes", "--max-recv-bytes"):
         add(name, help="ignored; members enforce their own limits")
-    _add_switch(add, "insecure-discovery", "ignored")
+    _add_switch(add, "insecure-discovery", "ignored; accepted for compatibility")
     _add_switch(add, "debug", "enable debug logging")
     for name in (*REFUSED, *WITHOUT_EFFECT):
         add(f"--{name}", dest=name, nargs="?", const="true", help=argparse.SUPPRESS)

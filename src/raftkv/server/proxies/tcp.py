@@ -28,10 +28,14 @@ def run_gateway(arguments: Sequence[str]) -> int:
     """Serve until a signal arrives; the exit code."""
     parser = argparse.ArgumentParser(prog="raftkvd gateway", description="a TCP gateway")
     commands = parser.add_subparsers(dest="command", required=True)
-    start = commands.add_parser("start", help="pass TCP connections on to endpoints")
+    start = commands.add_parser(
+        "start", help="start a gateway that forwards TCP connections to the members"
+    )
     start.add_argument("--listen-addr", default="127.0.0.1:23790", help="address to listen on")
     start.add_argument(
-        "--endpoints", default="127.0.0.1:2379", help="comma-separated members, as HOST:PORT"
+        "--endpoints",
+        default="127.0.0.1:2379",
+        help="comma-separated member addresses, as HOST:PORT",
     )
     start.add_argument(
         "--retry-delay", default="1m0s", help="delay before retrying a failed endpoint"

@@ -19,40 +19,77 @@ class Flag:
 GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
     "Member": (
         Flag("name", "default", "name of this member"),
-        Flag("data-dir", "", "data directory (default: NAME.etcd)"),
-        Flag("wal-dir", "", "directory of the write-ahead log, for instance on another disk"),
-        Flag("listen-client-urls", "http://localhost:2379", "URLs to listen on for clients"),
-        Flag("listen-peer-urls", "http://localhost:2380", "URLs to listen on for other members"),
+        Flag("data-dir", "", "path to the data directory (default: NAME.etcd)"),
+        Flag(
+            "wal-dir",
+            "",
+            "separate directory for the write-ahead log, for example on another disk",
+        ),
+        Flag(
+            "listen-client-urls", "http://localhost:2379", "URLs to listen on for client traffic"
+        ),
+        Flag("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peer traffic"),
         Flag(
             "listen-client-http-urls",
             "",
-            "additional client URLs; all of them serve both HTTP and gRPC",
+            "additional client URLs to listen on; every client URL serves both HTTP and gRPC",
         ),
         Flag("listen-metrics-urls", "", "additional URLs that serve only /metrics and /health"),
-        Flag("heartbeat-interval", 100, "milliseconds between heartbeats of the leader"),
-        Flag("election-timeout", 1000, "milliseconds without a leader before an election"),
-        Flag("config-file", "", "YAML file that replaces all other flags"),
+        Flag(
+            "heartbeat-interval", 100, "interval between the leader's heartbeats, in milliseconds"
+        ),
+        Flag(
+            "election-timeout",
+            1000,
+            "how long a follower waits for a heartbeat before it starts an election, in "
+            "milliseconds",
+        ),
+        Flag(
+            "config-file",
+            "",
+            "YAML configuration file; if it is given, all other flags and variables are ignored",
+        ),
     ),
     "Clustering": (
-        Flag("advertise-client-urls", "http://localhost:2379", "URLs announced to clients"),
         Flag(
-            "initial-advertise-peer-urls", "http://localhost:2380", "URLs that other members use"
+            "advertise-client-urls",
+            "http://localhost:2379",
+            "this member's client URLs, as advertised to clients",
         ),
-        Flag("initial-cluster", "", "initial members: NAME=PEER-URL,..."),
-        Flag("initial-cluster-state", "new", "new, or existing to join a cluster"),
+        Flag(
+            "initial-advertise-peer-urls",
+            "http://localhost:2380",
+            "this member's peer URLs, as advertised to the other members",
+        ),
+        Flag(
+            "initial-cluster",
+            "",
+            "members of the initial cluster, as comma-separated NAME=PEER-URL pairs",
+        ),
+        Flag(
+            "initial-cluster-state",
+            "new",
+            "'new' to bootstrap a cluster, or 'existing' to join a running cluster",
+        ),
         Flag(
             "initial-cluster-token",
             "etcd-cluster",
             "token that distinguishes clusters with the same URLs",
         ),
         Flag(
-            "strict-reconfig-check", True, "refuse membership changes that could lose the quorum"
+            "strict-reconfig-check",
+            True,
+            "reject membership changes that could cause a loss of quorum",
         ),
-        Flag("new-voters-wait", True, "keep a new voter as a learner until it has caught up"),
+        Flag(
+            "new-voters-wait",
+            True,
+            "treat a newly added voting member as a learner until it has caught up",
+        ),
         Flag(
             "new-voter-timeout",
             "10m",
-            "remove a new voter that has not connected within this time",
+            "remove a newly added voting member if it has not connected within this time",
         ),
         Flag(
             "force-new-cluster",
@@ -62,17 +99,25 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
         Flag("pre-vote", True, "no effect: pre-vote is always on"),
     ),
     "TLS for clients": (
-        Flag("cert-file", "", "server certificate"),
+        Flag("cert-file", "", "server certificate to present to clients"),
         Flag("key-file", "", "private key for --cert-file"),
         Flag("trusted-ca-file", "", "require client certificates signed by this CA"),
         Flag("client-cert-auth", False, "use a client certificate's common name as the user name"),
         Flag("auto-tls", False, "use a self-signed certificate when there is no --cert-file"),
         Flag("client-crl-file", "", "revocation list for client certificates"),
         Flag(
-            "client-cert-allowed-hostname", "", "accept only client certificates for these hosts"
+            "client-cert-allowed-hostname",
+            "",
+            "accept only client certificates that are valid for these host names",
         ),
-        Flag("client-cert-allowed-cn", "", "accept only client certificates with these names"),
-        Flag("root-cert-ca-file", "", "accept the common name root from this CA only"),
+        Flag(
+            "client-cert-allowed-cn", "", "accept only client certificates with these common names"
+        ),
+        Flag(
+            "root-cert-ca-file",
+            "",
+            "accept a client certificate for the user 'root' only if this CA signed it",
+        ),
     ),
     "TLS between members": (
         Flag("peer-cert-file", "", "certificate for connections between members"),
@@ -90,15 +135,19 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
             False,
             "use a self-signed certificate when there is no --peer-cert-file",
         ),
-        Flag("peer-crl-file", "", "revocation list for members' certificates"),
-        Flag("peer-cert-allowed-cn", "", "accept only members' certificates with these names"),
+        Flag("peer-crl-file", "", "revocation list for peer certificates"),
+        Flag("peer-cert-allowed-cn", "", "accept only peer certificates with these common names"),
         Flag(
-            "peer-cert-allowed-hostname", "", "accept only members' certificates for these hosts"
+            "peer-cert-allowed-hostname",
+            "",
+            "accept only peer certificates that are valid for these host names",
         ),
     ),
     "TLS in general": (
-        Flag("self-signed-cert-validity", 1, "years for which self-signed certificates are valid"),
-        Flag("cipher-suites", "", "allowed TLS 1.2 cipher suites, using Go's names"),
+        Flag(
+            "self-signed-cert-validity", 1, "validity period of self-signed certificates, in years"
+        ),
+        Flag("cipher-suites", "", "allowed TLS 1.2 cipher suites, named as in Go's crypto/tls"),
         Flag("tls-min-version", "TLS1.2", "minimum TLS version: TLS1.2 or TLS1.3"),
         Flag("tls-max-version", "", "maximum TLS version: TLS1.2 or TLS1.3 (default: the newest)"),
     ),
@@ -106,38 +155,52 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
         Flag(
             "auth-token",
             "simple",
-            "simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=M,ttl=10m",
+            "type of authentication token: 'simple', or "
+            "'jwt,pub-key=FILE,priv-key=FILE,sign-method=METHOD,ttl=10m'",
         ),
-        Flag("auth-token-ttl", 300, "seconds that an unused simple token stays valid"),
-        Flag("bcrypt-cost", 10, "cost of password hashing, 4 to 31"),
-        Flag("cors", "", "origins whose web pages may use this member, or * for all"),
-        Flag("host-whitelist", "*", "host names accepted over plain HTTP, or * for all"),
+        Flag("auth-token-ttl", 300, "time after which an unused simple token expires, in seconds"),
+        Flag("bcrypt-cost", 10, "bcrypt cost factor for hashing passwords, from 4 to 31"),
+        Flag("cors", "", "origins allowed to make cross-origin (CORS) requests, or * for all"),
+        Flag(
+            "host-whitelist",
+            "*",
+            "host names accepted in the Host header of plain HTTP requests, or * for all",
+        ),
     ),
     "Standby": (
         Flag("follow", "", "run as a standby of the cluster at these client URLs"),
         Flag("follow-trusted-ca-file", "", "CA that signs the primary's server certificates"),
         Flag("follow-cert-file", "", "client certificate to present to the primary"),
         Flag("follow-key-file", "", "private key for --follow-cert-file"),
-        Flag("follow-user", "", "user on the primary; needs the root role"),
+        Flag(
+            "follow-user",
+            "",
+            "user name for logging in to the primary; the user needs the root role",
+        ),
         Flag("follow-password-file", "", "file with the password of --follow-user"),
     ),
     "APIs and limits": (
         Flag("enable-v2", False, "serve the v2 API"),
         Flag("enable-grpc-gateway", True, "serve the v3 API as JSON under /v3"),
-        Flag("max-txn-ops", 128, "maximum operations in a transaction"),
+        Flag("max-txn-ops", 128, "maximum number of operations in a transaction"),
         Flag("max-request-bytes", 1536 * 1024, "maximum request size in bytes"),
         Flag("max-concurrent-streams", 8192, "maximum concurrent calls per HTTP/2 connection"),
         Flag(
             "connection-request-rate",
             0,
-            "maximum requests per second per connection; 0 for no limit",
+            "maximum requests per second on each connection; 0 means no limit",
         ),
-        Flag("workers", "auto", "number of worker processes for client connections, or auto"),
+        Flag(
+            "workers",
+            "auto",
+            "number of worker processes that handle client connections; 'auto' uses the "
+            "number of cores minus two, up to four",
+        ),
         Flag("grpc-keepalive-min-time", "0s", "no effect: clients may ping at any rate"),
         Flag(
             "grpc-keepalive-interval",
             "2h",
-            "ping clients that have been idle for this long; 0s disables it",
+            "ping clients that have been idle for this long; 0s disables pings",
         ),
         Flag(
             "grpc-keepalive-timeout",
@@ -149,74 +212,139 @@ GROUPS: Final[dict[str, tuple[Flag, ...]]] = {
         Flag(
             "quota-backend-bytes",
             0,
-            "raise NOSPACE above this many bytes in use; 0 for 2 GiB, -1 for no limit",
+            "raise the NOSPACE alarm when the database uses more than this many bytes; 0 "
+            "means 2 GiB, and -1 means no limit",
         ),
-        Flag("auto-compaction-mode", "periodic", "unit of the retention: periodic or revision"),
+        Flag(
+            "auto-compaction-mode",
+            "periodic",
+            "how to interpret --auto-compaction-retention: 'periodic' for a duration, or "
+            "'revision' for a number of revisions",
+        ),
         Flag(
             "auto-compaction-retention",
             "0",
-            "history to keep, as hours, a duration or revisions; 0 keeps all",
+            "how much history to keep, as a number of hours, a duration such as 30m, or a "
+            "number of revisions; 0 disables automatic compaction",
         ),
         Flag(
             "early-compaction",
             True,
-            "compact before history fills the quota; needs --auto-compaction-retention",
+            "compact the oldest history early if it would otherwise fill the quota; "
+            "requires --auto-compaction-retention",
         ),
-        Flag("snapshot-count", 100000, "log entries kept for lagging members"),
+        Flag(
+            "snapshot-count",
+            100000,
+            "number of log entries to keep for slow followers; the member keeps at least "
+            "1000 and at most 5000",
+        ),
         Flag(
             "snapshot-rate",
             0,
-            "bytes per second for sending a snapshot to a member; 0 for 256 MiB, or 32 MiB under load",
+            "maximum rate for sending a snapshot to a member, in bytes per second; 0 means "
+            "256 MiB/s, or 32 MiB/s under load",
         ),
-        Flag("max-snapshots", 5, "no effect: the backend is the only snapshot"),
-        Flag("max-wals", 5, "no effect: the log is trimmed up to what the backend has on disk"),
+        Flag(
+            "max-snapshots",
+            5,
+            "no effect: raftkvd keeps no snapshot files apart from its database",
+        ),
+        Flag(
+            "max-wals",
+            5,
+            "no effect: raftkvd trims the write-ahead log after the entries are saved in "
+            "the database",
+        ),
     ),
     "Logs, metrics and checks": (
-        Flag("log-level", "info", "debug, info, warn or error"),
+        Flag("log-level", "info", "lowest severity to log: debug, info, warn or error"),
         Flag("logger", "zap", "no effect: log lines go to standard error"),
-        Flag("log-outputs", "default", "no effect: default, stderr or stdout"),
+        Flag(
+            "log-outputs",
+            "default",
+            "no effect: 'default', 'stderr' and 'stdout' are accepted, but log lines always "
+            "go to standard error",
+        ),
         Flag(
             "audit-log",
             "",
-            "log each change as JSON to this file, or to stderr; SIGHUP reopens the file",
+            "record each change as a line of JSON in this file; 'stderr' selects standard "
+            "error; SIGHUP reopens the file",
         ),
         Flag(
             "audit-log-maxsize",
             0,
-            "rotate the audit log at this many megabytes; 0 disables rotation",
+            "rotate the audit log when it reaches this many megabytes; 0 disables rotation",
         ),
         Flag("audit-log-maxbackup", 10, "number of rotated audit logs to keep; 0 keeps all"),
         Flag("audit-log-reads", False, "include reads in the audit log"),
-        Flag("audit-log-prefixes", "", "audit only keys with these prefixes: PREFIX,..."),
+        Flag("audit-log-prefixes", "", "audit only keys with these comma-separated prefixes"),
         Flag(
-            "audit-log-excluded-prefixes", "", "do not audit keys with these prefixes: PREFIX,..."
+            "audit-log-excluded-prefixes",
+            "",
+            "do not audit keys with these comma-separated prefixes",
         ),
-        Flag("audit-log-users", "", "audit only these users: NAME,..."),
-        Flag("audit-log-excluded-users", "", "do not audit these users: NAME,..."),
-        Flag("metrics", "basic", "basic, or extensive to add latency histograms per method"),
+        Flag("audit-log-users", "", "audit only requests from these users (comma-separated)"),
+        Flag(
+            "audit-log-excluded-users",
+            "",
+            "do not audit requests from these users (comma-separated)",
+        ),
+        Flag(
+            "metrics",
+            "basic",
+            "level of detail for metrics: 'basic', or 'extensive' to add a latency "
+            "histogram for each method",
+        ),
         Flag(
             "experimental-watch-progress-notify-interval",
             "10m",
-            "time between progress notifications of idle watches",
+            "interval between progress notifications sent to idle watches",
         ),
         Flag(
             "experimental-corrupt-check-time",
             "1h",
-            "time between scrubs, which check all rows and compare members; 0s: never",
+            "interval between corruption checks, which compare the stored data of all "
+            "members; 0s disables the checks",
         ),
         Flag(
             "experimental-warning-apply-duration",
             "100ms",
-            "log a warning if a turn of the event loop takes longer than this",
+            "log a warning if one iteration of the server's event loop takes longer than this",
         ),
     ),
     "v2 proxy": (
-        Flag("proxy", "off", "forward v2 requests to the members: off, on or readonly"),
-        Flag("proxy-failure-wait", 5000, "milliseconds before a failed member is tried again"),
-        Flag("proxy-refresh-interval", 30000, "milliseconds between reads of the member list"),
-        Flag("proxy-dial-timeout", 1000, "milliseconds to connect to a member; 0: no limit"),
-        Flag("proxy-write-timeout", 5000, "milliseconds to send a request; 0: no limit"),
-        Flag("proxy-read-timeout", 0, "milliseconds to wait for an answer; 0: no limit"),
+        Flag(
+            "proxy",
+            "off",
+            "run as a proxy that forwards v2 requests to the members: off, on or readonly",
+        ),
+        Flag(
+            "proxy-failure-wait",
+            5000,
+            "how long the proxy waits before it retries a failed member, in milliseconds",
+        ),
+        Flag(
+            "proxy-refresh-interval",
+            30000,
+            "interval between refreshes of the proxy's member list, in milliseconds",
+        ),
+        Flag(
+            "proxy-dial-timeout",
+            1000,
+            "timeout for connecting to a member, in milliseconds; 0 means no timeout",
+        ),
+        Flag(
+            "proxy-write-timeout",
+            5000,
+            "timeout for sending a request, in milliseconds; 0 means no timeout",
+        ),
+        Flag(
+            "proxy-read-timeout",
+            0,
+            "timeout for receiving a response, in milliseconds; 0 means no timeout",
+        ),
     ),
 }
 FLAGS: Final = tuple(flag for group in GROUPS.values() for flag in group)
@@ -229,7 +357,7 @@ def format_help() -> str:
         "       raftkvd gateway start --help",
         "       raftkvd grpc-proxy start --help",
         "",
-        "You can also set each flag as an ETCD_* variable or as a key in --config-file.",
+        "You can also set each flag as an ETCD_* environment variable, or in the --config-file.",
     ]
     for heading, group in GROUPS.items():
         lines += ["", f"{heading}:"]
