@@ -59,7 +59,8 @@ def test_members_leader_and_latency(cluster: Cluster, browser: Browser, tmp_path
     assert browser.text("#role") == "leader"
     assert browser.text("#name") == f"m{leader}"
     assert browser.text("#members").split().count("follower") == 2
-    assert browser.text("#statement") == "3 members, tolerates 1 failure."
+    statement = "The cluster has 3 voting members and can tolerate 1 failure."
+    assert browser.text("#statement") == statement
     followers = "document.querySelectorAll('#latency path.usual').length"
     wait_for(lambda: browser.evaluate(followers) == 2, WAIT_S, "a line for each follower")
     drawn = "[...document.querySelectorAll('#latency path')].every(p => p.getTotalLength() > 20)"
@@ -161,7 +162,8 @@ def test_a_dead_member_is_shown_as_dead(tmp_path: Path) -> None:
         said = f"{dead} is down"
         wait_for(lambda: browser.text("#health") == said, WAIT_S, "it names the member")
         assert re.fullmatch(
-            rf"{dead} has been down since \d\d:\d\d: one more failure stops writes\.",
+            rf"{dead} has been down since \d\d:\d\d\. "
+            r"If one more member fails, writes will stop\.",
             browser.text("#statement"),
         )
         assert dead in browser.text("#members .down")
@@ -184,7 +186,8 @@ def test_the_alarm_of_a_promotion_is_no_damage(tmp_path: Path) -> None:
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client, Browser() as browser:
         stop = StoppedEtcd(client, make_mark(1, (), 1))
         browser.open(f"{cluster.endpoints[0]}/dashboard")
-        wait_for(lambda: browser.text("#health") == "stopped by a standby", WAIT_S, "the stop")
+        stopped = "writes stopped by a standby"
+        wait_for(lambda: browser.text("#health") == stopped, WAIT_S, "the stop")
         stop.go_on()
         alarm = m.AlarmRequest(m.AlarmAction.ACTIVATE, 1, m.AlarmType.CORRUPT)
         client.call(b"/etcdserverpb.Maintenance/Alarm", alarm, m.AlarmResponse, is_write=True)

@@ -57,9 +57,9 @@ function showTiles(state) {
   const rows = [
     ["reads per second", reads.length ? reads[reads.length - 1][1] : "–"],
     ["writes per second", writes.length ? writes[writes.length - 1][1] : "–"],
-    ["median WAL sync", syncs.length ? `${syncs[syncs.length - 1][1].toFixed(2)} ms` : "–"],
+    ["median WAL sync latency", syncs.length ? `${syncs[syncs.length - 1][1].toFixed(2)} ms` : "–"],
     ["keys", state.keys],
-    [`in use, quota ${size(state.quotaBytes)}`, size(state.usedBytes), share > 0.8],
+    [`used of the ${size(state.quotaBytes)} quota`, size(state.usedBytes), share > 0.8],
     ["database size", size(state.sizeBytes)],
     ["watchers", state.watchers],
     ["leases", state.leases],

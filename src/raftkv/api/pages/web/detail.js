@@ -62,7 +62,7 @@ class Viewer {
       left -= part.length;
     }
     if (this.former === this.value) this.text.textContent = "The values are the same.";
-    else if (lines.length === 1 && lines[0][0] === "…") this.text.textContent = "The values differ only in another format.";
+    else if (lines.length === 1 && lines[0][0] === "…") this.text.textContent = "This format hides the difference between the values. Choose another format.";
     this.all.hidden = left >= 0;
   }
 }
@@ -75,7 +75,7 @@ class History {
     this.note = make("p", "", { class: "note", id: "history-note" });
     this.more = makeButton("Show older revisions", () => this.load(), { id: "older", hidden: "" });
     const [table, head] = [make("table", undefined, { id: "revisions" }), make("thead")];
-    head.insertRow().append(...["Revision", "Written", "Size", "Difference"].map((text) => make("th", text)));
+    head.insertRow().append(...["Revision", "Time written", "Size", "Difference"].map((text) => make("th", text)));
     table.append(head, this.body);
     this.parts = [make("h3", "History"), table, this.note, this.more];
     this.choose(latest);
@@ -99,7 +99,7 @@ class History {
 
   async readFormer({ key, version, mod_revision: revision }) {
     if (version === "1") {
-      this.note.textContent = `Revision ${revision} created the key.`;
+      this.note.textContent = `The key was created at revision ${revision}.`;
       return null;
     }
     try {
@@ -168,13 +168,13 @@ export async function describeV3(key, link) {
   const title = make("h3");
   title.append(make("a", toLabel(key), { href: link, title: "Link to this key" }));
   const row = (await readRange({ key: btoa(key) })).kvs?.[0];
-  if (!row) return [title, make("p", "This key does not exist. If it was deleted, raftkvctl history shows its values.", { class: "note" })];
+  if (!row) return [title, make("p", "This key does not exist. If it was deleted, run raftkvctl history to see its earlier values.", { class: "note" })];
   const lease = make("span", row.lease ? "…" : "none", { id: "lease" });
   if (row.lease) followLease(lease, row.lease);
   const facts = listFacts([
     ...describeKubernetes(valueOf(row)),
     ["Created", `revision ${row.create_revision}`],
-    ["Modified", `revision ${row.mod_revision} (${count(row.version, "write")})`],
+    ["Modified", `revision ${row.mod_revision} (written ${count(row.version, "time")})`],
     ["Lease", lease],
   ]);
   const viewer = new Viewer();

@@ -67,13 +67,13 @@ async function list() {
   } catch (error) {
     if (number !== lastList) return;
     byId("keys").replaceChildren();
-    say(isForbidden(error) ? `${error.message}: enter a ${isV2() ? "directory" : "prefix"} that you may read` : error.message, true);
+    say(isForbidden(error) ? `${error.message}: enter a ${isV2() ? "directory" : "prefix"} that you have permission to read` : error.message, true);
   }
 }
 
 async function listV3() {
   const { items, total, revision } = await tree.list(place.prefix);
-  const warning = cluster.hasLeader ? "" : ". They may be stale, because the cluster has no leader.";
+  const warning = cluster.hasLeader ? "" : ". This list may be stale, because the cluster has no leader.";
   return { items, note: `${count(total, "key")} at revision ${revision}${warning}` };
 }
 

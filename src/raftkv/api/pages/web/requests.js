@@ -15,7 +15,7 @@ async function countRequests() {
   try {
     const latest = readCounts(await post("/v3/usage/requests", {}));
     if (counts && latest.sinceMs > counts.sinceMs) showRequests(counts, latest);
-    else byId("requests-note").textContent = "Counting…";
+    else byId("requests-note").textContent = "Counting requests…";
     counts = latest;
   } catch (error) {
     counts = null;

@@ -49,7 +49,7 @@ function takeV3({ error, result }, onChange) {
   if (result.canceled) throw new Error(result.cancel_reason || "the watch was cancelled");
   for (const { type, kv } of result.events || []) {
     const value = toLabel(atob(kv.value ?? "").slice(0, EVENT_CHARS));
-    addEvent(`${kv.mod_revision} ${type === "DELETE" ? "deleted" : "put"} ${toLabel(atob(kv.key))} ${value}`);
+    addEvent(`revision ${kv.mod_revision}: ${type === "DELETE" ? "deleted" : "put"} ${toLabel(atob(kv.key))} ${value}`);
     onChange();
   }
 }
@@ -58,6 +58,6 @@ async function watchV2(path, signal, onChange) {
   const answer = await fetch(`${path}?wait=true&recursive=true`, { headers: headers(), signal });
   const event = await answer.json();
   if (!answer.ok) throw new Error(event.message);
-  addEvent(`${event.node.modifiedIndex} ${event.action} ${event.node.key} ${event.node.value ?? ""}`);
+  addEvent(`index ${event.node.modifiedIndex}: ${event.action} ${event.node.key} ${event.node.value ?? ""}`);
   onChange();
 }
