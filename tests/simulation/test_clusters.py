@@ -55,9 +55,11 @@ FOUND_BY = {
     "vote-not-persisted": 15,
     "vote-without-log-check": 3,
 }
-"""A seed that finds each planted bug ``without_repeats``. If it no longer does, one of the first
+"""A seed that finds each planted bug ``as_recorded``. If it no longer does, one of the first
 ``SEARCHED`` must.
 """
+FOUND_TODAY_BY = {"follower-read-before-own-commit": 99, "read-confirmed-by-any-follower": 140}
+"""The same for bugs in code that ``as_recorded`` turns off."""
 SEARCHED = 300
 TOO_RARE = {"checkpoint-under-way-ignored", "vote-request-before-fsync"}
 """See docs/explanation/simulation.md."""
@@ -80,15 +82,16 @@ def test_seeds(first: int) -> None:
 
 
 @pytest.mark.parametrize("seed", _REGRESSIONS)
-@pytest.mark.parametrize("repeats", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_regression(seed: int, *, repeats: bool) -> None:
-    _check(run_seed(seed, repeats=repeats))
+@pytest.mark.parametrize("is_recorded", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_regression(seed: int, *, is_recorded: bool) -> None:
+    _check(run_seed(seed, is_recorded=is_recorded))
 
 
-@pytest.mark.parametrize("mutant", sorted(FOUND_BY))
+@pytest.mark.parametrize("mutant", sorted(FOUND_BY | FOUND_TODAY_BY))
 def test_planted_bug_is_found(mutant: str) -> None:
-    for attempt, seed in enumerate((FOUND_BY[mutant], *range(1, SEARCHED + 1))):
-        outcome = run_seed(seed, mutant, repeats=attempt > 0)
+    known = (FOUND_BY | FOUND_TODAY_BY)[mutant]
+    for attempt, seed in enumerate((known, *range(1, SEARCHED + 1))):
+        outcome = run_seed(seed, mutant, is_recorded=attempt == 0 and mutant in FOUND_BY)
         if isinstance(outcome, Failure):
             assert "DID NOT REPEAT" not in outcome.reason
             assert outcome.timeline
@@ -97,7 +100,7 @@ def test_planted_bug_is_found(mutant: str) -> None:
 
 
 def test_every_planted_bug_is_listed() -> None:
-    assert set(FOUND_BY) | TOO_RARE == set(MUTANTS)
+    assert {*FOUND_BY, *FOUND_TODAY_BY, *TOO_RARE} == set(MUTANTS)
 
 
 def test_a_seed_gives_the_same_trace_under_any_hash_seed() -> None:

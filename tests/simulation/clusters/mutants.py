@@ -18,7 +18,7 @@ from raftkv.raft.core import RaftCore
 from raftkv.raft.log_view import LogView
 from raftkv.raft.messages import AppendReply, Heartbeat, Vote
 from raftkv.raft.outputs import Outputs
-from raftkv.raft.quorum import quorum_count
+from raftkv.raft.quorum import has_quorum, quorum_count
 from raftkv.raft.roles.leader import Leader
 from raftkv.raft.roles.progress import Progress
 from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
@@ -77,6 +77,14 @@ def _start_read_round_alone(self: Leader) -> None:
     if self.reads.has_gathered and self.has_committed_in_term:
         self.reads.start(Index(self._state.log.commit), self._state.member_id)
         self._answer_reads()
+
+
+def _has_committed(self: Leader, _: MemberId) -> bool:
+    return self.has_committed_in_term
+
+
+def _is_quorum_with(self: Leader, follower: MemberId) -> bool:
+    return has_quorum(self._state.voters, (self._state.member_id, follower))
 
 
 _accept = LogView.accept
@@ -199,6 +207,8 @@ _REPLACEMENTS: dict[str, list[Replacement]] = {
     "removed-voter-counted": [(RaftCore, "set_configuration", _keep_removed_voters)],
     "apply-out-of-order": [(LogView, "slice_applicable", _swap_neighbours)],
     "comparisons-read-locally": [(v3_kv, "may_read_locally", _always)],
+    "read-confirmed-by-any-follower": [(Leader, "is_confirmed_by", _has_committed)],
+    "follower-read-before-own-commit": [(Leader, "is_confirmed_by", _is_quorum_with)],
     "read-joins-old-round": [(ReadRounds, "gather", _join_round)],
     "read-waits-for-a-removed-voter": [(Leader, "advance_reads", _await_a_reply)],
     "lease-revoked-by-a-deposed-leader": [(Lessor, "is_void", _never)],

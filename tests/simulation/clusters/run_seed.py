@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 from raftkv.raft.errors import InvariantViolated
 from tests.kit.shrunken_limits import shrunken_limits
+from tests.simulation.clusters.as_recorded import as_recorded
 from tests.simulation.clusters.cluster import Cluster, SeedReport
 from tests.simulation.clusters.mutants import DISK_MUTANTS, planted
-from tests.simulation.clusters.without_repeats import without_repeats
 from tests.simulation.clusters.world import Violation, World
 
 TIMELINE_LINES_MAX = 400
@@ -27,11 +27,11 @@ class Failure:
 
 
 def run_seed(
-    seed: int, mutant: str | None = None, *, repeats: bool = True
+    seed: int, mutant: str | None = None, *, is_recorded: bool = False
 ) -> SeedReport | Failure:
     """Run a seed; when it fails, run it again with the timeline on."""
-    if not repeats:
-        with without_repeats():
+    if is_recorded:
+        with as_recorded():
             return run_seed(seed, mutant)
     try:
         return _run(World(seed), mutant)

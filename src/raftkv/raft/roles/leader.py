@@ -10,6 +10,8 @@ own log synced        own match moves, then count             the leader is one 
 AppendReply           match moves, then count; next entries
 AppendRejected        step back by the hint, probe
 HeartbeatReply        follower lives: resume; count the read round
+ReadIndex             reply at once if its sender and this    the request says as much as a
+                      member are a quorum, else after a round reply to a heartbeat
 quorum check          no majority heard in one election       a cut-off leader must not answer;
                       timeout: step down                      clients should go elsewhere
 own disk stalls       hand over or step down                  a leader that cannot write only
@@ -192,10 +194,7 @@ class Leader:
                 progress.is_active = True
                 self._receive_append_rejected(sender, progress, message)
         elif isinstance(message, ReadIndex):
-            progress = self.progress.get(sender)
-            # Who needs the state asks again. If it is past the index already, that is another history's.
-            if progress is None or progress.state is not ProgressState.SNAPSHOT:
-                self.request_read(ReadRequest(sender, message.context))
+            self._receive_read_index(sender, message)
         return None
 
     def _receive_append_reply(
@@ -252,6 +251,22 @@ class Leader:
             self.advance_reads()
 
     # ---- reads -----------------------------------------------------------------------
+
+    def _receive_read_index(self, sender: MemberId, message: ReadIndex) -> None:
+        progress = self.progress.get(sender)
+        if progress is not None and progress.state is ProgressState.SNAPSHOT:
+            return  # it asks again: if it is past the index already, that is another history's
+        is_in_sync = progress is not None and progress.state is ProgressState.REPLICATE
+        if is_in_sync and self.is_confirmed_by(sender):
+            commit = Index(self._state.log.commit)
+            self._state.outputs.send(sender, ReadIndexReply(message.context, commit))
+        else:
+            self.request_read(ReadRequest(sender, message.context))
+
+    def is_confirmed_by(self, follower: MemberId) -> bool:
+        """Whether a follower's request for a read index needs no round; see ``read_index``."""
+        state = self._state
+        return self.has_committed_in_term and has_quorum(state.voters, (state.member_id, follower))
 
     def request_read(self, request: ReadRequest) -> None:
         """Gather a read; :meth:`start_read_round` sends for all of a step at once."""

@@ -4,6 +4,10 @@ A leader may answer a read at its commit index once it knows that it still led *
 arrived: a quorum answered a heartbeat sent since. Reads are gathered: while one round is out, all
 that arrive wait together for the next one, so a thousand reads cost as many heartbeats as one.
 
+A follower asks only the member that it follows, and only after its reads arrived. So its request shows
+that it knew no later term by then, as a reply to a heartbeat would. If that follower and the leader are
+a quorum, as among three voters, the leader replies without a round.
+
 The leader must have committed an entry of its own term first; before that it does not know what
 its predecessors committed (thesis 6.4, step 1).
 """

@@ -1,4 +1,4 @@
-"""Members that send nothing again to a new leader, as those of release 0.2.0.
+"""Members that send the messages of release 0.2.0: nothing again to a new leader, a round for each read.
 
 Each message draws random numbers. So a seed that was recorded with such members only replays with them.
 """
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from raftkv.raft.roles.leader import Leader
 from raftkv.replica import forwarding
 from raftkv.replica.inputs import AskLeases
 from raftkv.replica.step import Replica
@@ -26,9 +27,10 @@ def _ask_once(self: Replica, asked: AskLeases) -> None:
 
 
 @contextlib.contextmanager
-def without_repeats() -> Iterator[None]:
+def as_recorded() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(forwarding, "may_wait", lambda *_: False)
         patch.setattr(Replica, "_ask_leader", lambda *_: None)
         patch.setattr(Replica, "_take_ask_leases", _ask_once)
+        patch.setattr(Leader, "is_confirmed_by", lambda *_: False)
         yield
