@@ -45,7 +45,7 @@ class Timer:
 
 
 class SteppedLoop:
-    """As much of an event loop as flushing needs; time passes when it is told to."""
+    """As much of an event loop as timers need; time passes when it is told to."""
 
     def __init__(self) -> None:
         self._now_s = 0.0
@@ -56,7 +56,10 @@ class SteppedLoop:
         return self._now_s
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> Timer:
-        timer = Timer(self._now_s + delay_s, next(self._numbers), callback)
+        return self.call_at(self._now_s + delay_s, callback)
+
+    def call_at(self, due_s: float, callback: Callable[[], None]) -> Timer:
+        timer = Timer(due_s, next(self._numbers), callback)
         heapq.heappush(self._timers, timer)
         return timer
 

@@ -300,7 +300,7 @@ class Decoder:
         while at < end:
             byte = block[at]
             if byte & 0x80:
-                index, at = decode_integer(block, at, 7)
+                index, at = (byte & 0x7F, at + 1) if byte < 0xFF else decode_integer(block, at, 7)
                 header = self._lookup(index)
             elif byte & 0xE0 == 0x20:
                 if headers:

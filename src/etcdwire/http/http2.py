@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from etcdwire.http import frames as f
 from etcdwire.http import grpc
 from etcdwire.http.hpack import Decoder, HeaderBlock, HpackError, TableUpdates, encode_headers
-from etcdwire.http.http2_head import Delivery, Head, is_field, read_head
+from etcdwire.http.http2_head import Delivery, Head, HeadReader, is_field
 
 STREAM_WINDOW_BYTES: Final = 4 << 20
 """What a client may send per stream at once: above nearly every request. Half of it is renewed."""
@@ -114,6 +114,7 @@ class ServerSession:
         self._handler = handler
         self._streams_max = streams_max
         self._decoder = Decoder(HEADER_BLOCK_BYTES_MAX)
+        self._heads = HeadReader()
         self._buffer = b""
         self._preface_seen = False
         self._settings_seen = False
@@ -262,13 +263,11 @@ class ServerSession:
             return
         head = block.meaning
         if not isinstance(head, Head):
-            made = read_head(block)
+            made = self._heads.read(block, self._handler.classify)
             if made is None:
                 self._reset(stream_id, f.PROTOCOL_ERROR)
                 return
-            head = made
-            self._handler.classify(head)
-            block.meaning = head
+            head = block.meaning = made
         stream = self.streams[stream_id] = Stream(head, self._initial_window)
         if flags & f.END_STREAM:
             stream.ended = True

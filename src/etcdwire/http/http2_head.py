@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import enum
 import re
+from collections.abc import Callable
 from typing import Final
 
-from etcdwire.http.hpack import HeaderBlock
+from etcdwire import limits
+from etcdwire.http.hpack import HeaderBlock, Headers
 from etcdwire.http.repeated_fields import join_values
 
 _FIELD_NAME: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9a-z]+")
 _FORBIDDEN_IN_VALUES: Final = re.compile(rb"[\x00\r\n]|^[ \t]|[ \t]$")
 _LENGTH_DIGITS_MAX: Final = 18
+_TIMEOUT: Final = b"grpc-timeout"
 _CONNECTION_HEADERS: Final = frozenset(
     {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"},
 )
@@ -37,6 +40,7 @@ class Head:
         "method",
         "path",
         "route",
+        "untimed",
     )
 
     def __init__(self, method: bytes, path: bytes, headers: dict[bytes, bytes]) -> None:
@@ -49,6 +53,51 @@ class Head:
         """Whether the client waits for leave to send the body."""
         self.route: object = None
         self.delivery = Delivery.WHOLE
+        self.untimed: Head | None = None
+        """This head without its ``grpc-timeout``; one object for all that differ only in that."""
+
+    def copy(self) -> Head:
+        """Return an equal head with its own headers."""
+        head = Head(self.method, self.path, self.headers.copy())
+        head.content_length = self.content_length
+        head.route, head.delivery = self.route, self.delivery
+        return head
+
+
+class HeadReader:
+    """Reads the heads of one connection. Those that differ only in their timeout are checked once.
+
+    A gRPC client with a deadline sends the time that is left, so no two of its header blocks are equal.
+    """
+
+    __slots__ = ("_untimed",)
+
+    def __init__(self) -> None:
+        self._untimed: dict[tuple[Headers, Headers], Head] = {}
+        """By the fields before and after the timeout."""
+
+    def read(self, block: HeaderBlock, classify: Callable[[Head], None]) -> Head | None:
+        """As ``read_head``; ``classify`` gets each new kind of head."""
+        fields = block.headers
+        timeout = dict(fields).get(_TIMEOUT, b"")
+        others = None
+        if timeout.isalnum():
+            at = fields.index((_TIMEOUT, timeout))
+            others = fields[:at], fields[at + 1 :]
+            if (untimed := self._untimed.get(others)) is not None:
+                timed = untimed.copy()
+                timed.headers[_TIMEOUT], timed.untimed = timeout, untimed
+                return timed
+        head = read_head(block)
+        if head is None:
+            return None
+        classify(head)
+        if others is not None and head.headers[_TIMEOUT] == timeout:  # else the field is repeated
+            if len(self._untimed) >= limits.CACHED_BLOCKS_MAX:
+                self._untimed.clear()
+            head.untimed = self._untimed[others] = head.copy()
+            del head.untimed.headers[_TIMEOUT]
+        return head
 
 
 def read_head(block: HeaderBlock) -> Head | None:

@@ -24,6 +24,8 @@ from raftkv.server.workers.settings import WorkerSettings
 
 _KEY: Final = 0x0A
 _SERIALIZABLE: Final = b"\x38\x01"
+_LIMIT_OF_ONE: Final = b"\x18\x01"
+"""Kubernetes sets it when it reads one key, where it changes nothing."""
 REPORT_INTERVAL_S: Final = 0.01
 """How often a client that is slow to take its answers is looked at."""
 
@@ -92,7 +94,7 @@ class Gathering:
                 return False
             if len(message) < 2 + message[1]:
                 return False
-            rest = message[2 + message[1] :]
+            rest = message[2 + message[1] :].removeprefix(_LIMIT_OF_ONE)
             if rest:
                 if rest != _SERIALIZABLE:
                     return False
@@ -180,23 +182,21 @@ class RelayedCalls:
 
     def on_request(self, stream_id: int, head: Head, body: bytes) -> None:
         """A whole request."""
-        slot = self._slots.get(head)
-        if slot is None:
-            slot = self._show(head)
         kind = cast(int, head.route)
-        if kind and self._gather(kind, slot, stream_id, head, body):
+        if kind and self._gather(kind, stream_id, head, body):
             return
-        link = self._link
+        slot, link = self._slot_of(head), self._link
         link.output += (f.pack(f.CALL, slot, self._number, stream_id, len(body)), body)
         link.touch()
 
-    def _gather(self, kind: int, slot: int, stream_id: int, head: Head, body: bytes) -> bool:
+    def _gather(self, kind: int, stream_id: int, head: Head, body: bytes) -> bool:
         """Pass a call on with others if that is possible."""
         size = len(body) - 5
         if not 0 < size <= self._settings.max_request_bytes:
             return False
         if body[0] or int.from_bytes(body[1:5], "big") != size:
             return False
+        slot = self._slot_of(head.untimed or head)  # the deadline is kept here
         if not self._gathering.take(kind, self._number, slot, stream_id, body[5:]):
             return False
         timeout = head.headers.get(b"grpc-timeout")

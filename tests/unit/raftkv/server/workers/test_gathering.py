@@ -9,11 +9,13 @@ import pytest
 
 from etcdwire import messages as m
 from etcdwire.http import grpc
-from etcdwire.http.http2_head import Head
+from etcdwire.http.hpack import HeaderBlock
+from etcdwire.http.http2_head import Head, HeadReader
 from etcdwire.protobuf import Message, encode
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.workers import frames as f
 from raftkv.server.workers.relays import Gathering, RelayedCalls
+from tests.kit.stored_member import SteppedLoop
 
 PUT = m.RequestOp(request_put=m.PutRequest(b"a", b"1"))
 GET = m.RequestOp(request_range=m.RangeRequest(b"a"))
@@ -38,7 +40,10 @@ class Link:
         (f.RANGES, m.RangeRequest(b"a"), f.RANGES),
         (f.RANGES, m.RangeRequest(b"a", serializable=True), f.LOCAL_RANGES),
         (f.RANGES, m.RangeRequest(b"a", b"b"), 0),
-        (f.RANGES, m.RangeRequest(b"a", limit=1), 0),
+        (f.RANGES, m.RangeRequest(b"a", limit=1), f.RANGES),
+        (f.RANGES, m.RangeRequest(b"a", limit=1, serializable=True), f.LOCAL_RANGES),
+        (f.RANGES, m.RangeRequest(b"a", limit=1, revision=1), 0),
+        (f.RANGES, m.RangeRequest(b"a", b"b", limit=1), 0),
         (f.RANGES, m.RangeRequest(), 0),
         (f.TXNS, m.TxnRequest(success=[PUT, GET]), f.TXNS),
         (f.TXNS, m.TxnRequest(success=[GET]), 0),
@@ -65,17 +70,38 @@ def test_only_what_needs_nothing_special(kind: int, message: Message, expected: 
     assert (txn is not None) == (kind == f.TXNS)
 
 
-def test_calls_keep_their_headers_when_others_take_the_slots() -> None:
-    """Requests of many users may come over one connection, through a proxy."""
-    link = Link()
+def relay_to(link: Link) -> RelayedCalls:
+    connection: Any = SimpleNamespace(loop=SteppedLoop())
     settings = SimpleNamespace(
         max_request_bytes=1 << 20, unary_methods=UNARY_BY_PATH, max_txn_ops=128
     )
     gathering = Gathering(cast(Any, link), cast(Any, settings))
-    calls = RelayedCalls(
-        cast(Any, None), cast(Any, link), 1, cast(Any, settings), gathering, print
-    )
-    calls._session = cast(Any, SimpleNamespace(header_list_bytes=0))
+    calls = RelayedCalls(connection, cast(Any, link), 1, cast(Any, settings), gathering, print)
+    calls.begin(cast(Any, SimpleNamespace(header_list_bytes=0, streams={})))
+    return calls
+
+
+def test_calls_with_different_deadlines_share_a_frame() -> None:
+    """etcd's client for Go sends the time that is left with each call."""
+    link, heads = Link(), HeadReader()
+    calls = relay_to(link)
+    common = (b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/etcdserverpb.KV/Put")
+    for number in range(3 * f.SLOTS):
+        fields = (b"content-type", b"application/grpc"), (b"grpc-timeout", b"%dS" % (9 + number))
+        head = heads.read(HeaderBlock(common + fields), calls.classify)
+        calls.on_request(2 * number + 1, head, grpc.frame(encode(PUT.request_put)))
+    link.gather()
+    kinds = []
+    reader = f.Reader()
+    reader.feed(b"".join(link.output))
+    reader.read(lambda kind, *_: kinds.append(kind))
+    assert kinds == [f.HEAD, f.PUTS]
+
+
+def test_calls_keep_their_headers_when_others_take_the_slots() -> None:
+    """Requests of many users may come over one connection, through a proxy."""
+    link = Link()
+    calls = relay_to(link)
     count = 3 * f.SLOTS
     for number in range(count):
         head = Head(
