@@ -33,7 +33,7 @@ from raftkv.values import Index
 FLUSH_EVERY_S: Final = 0.01
 """How often it is looked whether there is enough to do."""
 IDLE_EVERY_S: Final = 0.1
-"""The same while there was nothing at all: a hundred wake-ups a second cost a percent of a core."""
+"""The same while writes are too few to fill a slice in this time: each wake-up costs as much as a read."""
 COMMIT_EVERY_S: Final = 0.3
 """The transaction ends this often; what is not in it is replayed from the log after a crash."""
 COMMIT_V2_EVERY_S: Final = 1.0
@@ -117,7 +117,7 @@ class Flushing:
         self._last_commit_s = 0.0
         self._next_look: asyncio.TimerHandle | None = None
         self._is_idle = False
-        """Whether there was nothing to do at the last look."""
+        """Whether there was little to do at the last look."""
         self._when_forgotten: deque[tuple[int, Callable[[], None]]] = deque()
         """With the compacted revision of when they asked."""
         self._when_committed: list[Callable[[], None]] = []
@@ -172,7 +172,9 @@ class Flushing:
             self.flush(commit=commit, deleted=deleted)
             self._files.thread.let_catch_up()
         may_free = holds_more or self._former is not None
-        self._is_idle = is_clean and not (self._is_open or machine.has_unflushed or may_free)
+        waited_s = IDLE_EVERY_S if self._is_idle else FLUSH_EVERY_S
+        is_slow = written / waited_s < limits.FLUSH_ROWS / IDLE_EVERY_S
+        self._is_idle = is_clean and is_slow and not may_free
 
     @property
     def _has_only_v2(self) -> bool:

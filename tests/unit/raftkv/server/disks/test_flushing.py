@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -184,4 +185,19 @@ def test_the_index_is_complete_soon_though_the_flush_thread_is_never_idle(
     kv = member.machine.kv
     assert isinstance(kv, LargeStore)
     assert kv.live_count == len(kv.row_ids(b"\0", b"\0", 0)) == 4401
+    member.close()
+
+
+@pytest.mark.parametrize(("puts_per_step", "looks"), [(1, range(9, 13)), (30, range(85, 101))])
+def test_only_many_writes_need_frequent_looks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, puts_per_step: int, looks: range
+) -> None:
+    member = StoredMember(tmp_path)
+    look = Mock(wraps=member.flushing._look)
+    monkeypatch.setattr(member.flushing, "_look", look)
+    for number in range(1, 101):
+        member.apply((Index(number), Term(1), [put(b"k")] * puts_per_step))
+        member.run(FLUSH_EVERY_S)
+    assert look.call_count in looks
+    assert member.flushing.durable_index >= 50
     member.close()
