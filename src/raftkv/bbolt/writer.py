@@ -1,14 +1,15 @@
 """Writing a whole bbolt database in one pass over sorted rows; no page is written twice but metas.
 
-Pages are filled to the brim and follow each other, so the file holds no free page, and a row that
-is larger than a page gets one with an overflow. Memory: one page of each level.
+Pages follow each other, so the file holds no free page. A leaf spans several pages, as its overflow: that
+wastes less room than leaves of one page, and is faster to write. bbolt splits such a leaf when it changes
+it. Memory: one leaf, and one page of each level above it.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from itertools import accumulate, chain, islice, repeat
+from operator import add, sub
 from typing import BinaryIO, Final
 
 from raftkv.bbolt.layout import (
@@ -30,6 +31,7 @@ from raftkv.bbolt.layout import (
 )
 
 _ROOM: Final = PAGE_BYTES - PAGE.size
+LEAF_BYTES: Final = 16 * PAGE_BYTES
 Row = tuple[bytes, bytes]
 Child = tuple[bytes, int]
 """(first key below, page id)."""
@@ -69,7 +71,7 @@ class _Writer:
         size = PAGE.size + len(content)
         pages = -(-size // PAGE_BYTES)
         padding = bytes(pages * PAGE_BYTES - size)
-        self._file.write(PAGE.pack(page_id, flags, count, pages - 1) + content + padding)
+        self._file.writelines((PAGE.pack(page_id, flags, count, pages - 1), content, padding))
         self._next_page += pages
         return page_id
 
@@ -82,33 +84,30 @@ class _Writer:
 
     def _write_leaves(self, rows: Iterable[Row], flag: int) -> Iterator[Child]:
         pieces: list[bytes] = []  # keys and values in turn
-        fields: list[int] = []
-        room, element_bytes = _ROOM, LEAF_ELEMENT.size
+        room, element_bytes = LEAF_BYTES - PAGE.size, LEAF_ELEMENT.size
         last = b""
         for row in rows:
             key, value = row
             if key <= last:
                 raise ValueError(f"key {key!r} does not follow {last!r}")
             last = key
-            key_bytes, value_bytes = len(key), len(value)
-            size = element_bytes + key_bytes + value_bytes
+            size = element_bytes + len(key) + len(value)
             if size > room and pieces:
-                yield pieces[0], self._write_leaf(fields, pieces)
-                pieces, fields, room = [], [], _ROOM
+                yield pieces[0], self._write_leaf(flag, pieces)
+                pieces, room = [], LEAF_BYTES - PAGE.size
             pieces += row
-            fields += (flag, 0, key_bytes, value_bytes)
             room -= size
-        yield pieces[0] if pieces else b"", self._write_leaf(fields, pieces)
+        yield pieces[0] if pieces else b"", self._write_leaf(flag, pieces)
 
-    def _write_leaf(self, fields: list[int], pieces: list[bytes]) -> int:
-        """``fields``: those of all elements, whose positions are filled in here."""
-        count, element_bytes = len(pieces) // 2, LEAF_ELEMENT.size
-        position = count * element_bytes
-        for at in range(1, len(fields), 4):
-            fields[at] = position
-            position += fields[at + 1] + fields[at + 2] - element_bytes
-        content = b"".join([struct.pack(f"<{len(fields)}I", *fields), *pieces])
-        return self.write_page(LEAF, count, content)
+    def _write_leaf(self, flag: int, pieces: list[bytes]) -> int:
+        sizes = list(map(len, pieces))
+        key_sizes, value_sizes = sizes[::2], sizes[1::2]
+        count = len(key_sizes)
+        elements = range(0, count * LEAF_ELEMENT.size, LEAF_ELEMENT.size)
+        starts = accumulate(map(add, key_sizes, value_sizes), initial=elements.stop)
+        positions = map(sub, starts, elements)
+        packed = map(LEAF_ELEMENT.pack, repeat(flag), positions, key_sizes, value_sizes)
+        return self.write_page(LEAF, count, b"".join([*packed, *pieces]))
 
     def _write_branches(self, children: Iterable[Child]) -> Iterator[Child]:
         """Each has two children at least, or bbolt panics when it deletes below it.

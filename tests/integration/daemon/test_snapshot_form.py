@@ -16,7 +16,7 @@ from etcdwire import messages as m
 from etcdwire.changes.rows import Row
 from kvclient import Client
 from raftkv.bbolt.reader import Database
-from raftkv.bbolt.writer import write_database
+from raftkv.bbolt.writer import LEAF_BYTES, write_database
 from raftkv.lease.lessor import Lessor
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.replay import write_replayed
@@ -175,7 +175,7 @@ def test_etcd_deletes_from_ours(tmp_path: Path, leaves_count: int) -> None:
     path = tmp_path / "snapshot.db"
     with Cluster("raftkv", tmp_path) as cluster, cluster.client() as client:
         for number in (*range(2 * leaves_count - 2), -1, -1):  # two rows fill a leaf
-            revision = client.put(b"%d" % number, bytes(1500))
+            revision = client.put(b"%d" % number, bytes(LEAF_BYTES * 3 // 8))
         control("--endpoints", cluster.endpoints[0], "snapshot", "save", str(path))
     etcdctl("snapshot", "restore", str(path), "--data-dir", str(tmp_path / "r"), *RESTORED_AS)
     process = start("etcd", tmp_path / "r", ["--initial-cluster", "m0=http://127.0.0.1:1"])

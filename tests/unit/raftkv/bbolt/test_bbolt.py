@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from raftkv.bbolt import writer
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.layout import (
     BRANCH,
@@ -24,6 +25,12 @@ from raftkv.bbolt.reader import Database, is_database
 from raftkv.bbolt.writer import write_database
 
 Rows = dict[bytes, bytes]
+
+
+@pytest.fixture
+def small_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As releases up to 0.2.0 wrote them; few rows then make a deep tree."""
+    monkeypatch.setattr(writer, "LEAF_BYTES", PAGE_BYTES)
 
 
 def write(path: Path, buckets: dict[bytes, Rows]) -> int:
@@ -61,6 +68,13 @@ def many_rows(count: int) -> Rows:
     return {number.to_bytes(8, "big"): b"v" * (number % 700) for number in range(1, count)}
 
 
+def test_rows_of_a_kibibyte_leave_little_room_unused(tmp_path: Path) -> None:
+    rows = {b"%017d" % number: bytes(1100) for number in range(2000)}
+    assert write(tmp_path / "db", {b"key": rows}) < 1.06 * 2000 * (17 + 1100)
+    assert read(tmp_path / "db") == {b"key": rows}
+
+
+@pytest.mark.usefixtures("small_leaves")
 def test_trees_of_several_levels(tmp_path: Path) -> None:
     rows = {b"%0300d" % number: b"x" for number in range(3000)}
     write(tmp_path / "db", {b"key": rows})
@@ -69,6 +83,7 @@ def test_trees_of_several_levels(tmp_path: Path) -> None:
         assert list(database.rows(b"other")) == []
 
 
+@pytest.mark.usefixtures("small_leaves")
 @pytest.mark.parametrize("key_bytes", [17, 600, 1500, 5000])
 def test_every_branch_has_two_children(tmp_path: Path, key_bytes: int) -> None:
     """Else etcd ends when it deletes a row below it, and again at each start."""
@@ -137,6 +152,7 @@ def test_a_file_cut_short(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(300))
+@pytest.mark.usefixtures("small_leaves")
 def test_a_damaged_file_is_read_or_refused_and_nothing_else(tmp_path: Path, seed: int) -> None:
     path = tmp_path / "db"
     write(path, {b"key": many_rows(60), b"meta": {b"index": b"12345678"}})
