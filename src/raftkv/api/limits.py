@@ -8,7 +8,8 @@ LARGE_KEYS = 2000
 LARGE_BYTES = 2 << 20
 """Ranges that have more are answered in steps."""
 KEYS_PER_STEP = 1000
-BYTES_PER_STEP = 512 << 10
+BYTES_PER_STEP = 128 << 10
+"""Read in a third of a millisecond. A write of another client waits for a step at each of its stages."""
 KEYS_PER_PIECE = 250
 """Few enough to be written as JSON in some milliseconds."""
 PENDING_BYTES = 2 << 20

@@ -7,6 +7,7 @@ that revision until the walk is closed (``KeyValueStore.hold``).
 from __future__ import annotations
 
 import heapq
+import sys
 from abc import ABC, abstractmethod
 from array import array
 from collections import deque
@@ -99,7 +100,7 @@ class RangeWalk(ABC):
 class _PlainWalk(RangeWalk):
     """All keys, in their order."""
 
-    __slots__ = ("_kept",)
+    __slots__ = ("_kept", "_step_keys")
     _COUNTED = 4
     """Keys that are counted in the time in which one is taken."""
 
@@ -107,6 +108,8 @@ class _PlainWalk(RangeWalk):
         super().__init__(store, request)
         self._kept: deque[bytes] = deque()
         """The first pieces of an answer without values; ``_row_ids`` has the rows behind them."""
+        self._step_keys = sys.maxsize
+        """About how many keys fill a step with their values; looking up more would be in vain."""
 
     def measure(self, keys_max: int, bytes_max: int) -> bool:
         request = self._request
@@ -129,11 +132,14 @@ class _PlainWalk(RangeWalk):
         assert self._cursor is not None
         request, store = self._request, self.store
         wanted = request.limit - self._taken if request.limit > 0 else keys_max
+        wanted = min(wanted, self._step_keys)
         keys, row_ids, rest = find_keys(
             store, self._cursor, self._end, self.revision, wanted, keys_max
         )
         rows = read_rows(store, keys, row_ids, bytes_max, keys_only=request.keys_only)
-        self._cursor = keys[len(rows)] if len(rows) < len(keys) else rest
+        is_full = len(rows) < len(keys)
+        self._cursor = keys[len(rows)] if is_full else rest
+        self._step_keys = len(rows) if is_full else 2 * wanted
         self.count = self._matched = self._taken = self._taken + len(rows)
         if request.keys_only and self.size_bytes < limits.KEPT_BYTES:
             for at in range(0, len(rows), limits.KEPT_PIECE_KEYS):

@@ -85,6 +85,28 @@ def test_equal_long_values_are_not_read_to_be_compared(monkeypatch: pytest.Monke
     assert len(reads) == 2 * 2000, "once to be looked at, once to be measured"
 
 
+def test_large_values_do_not_have_their_keys_looked_up_again_and_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    store = KeyValueStore(NoRows())
+    store.begin()
+    for number in range(2000):
+        store.put(b"k%04d" % number, bytes(1000), 0)
+    store.commit()
+    request = RangeRequest(b"k", b"l")
+    wanted = answer_range(store, request)
+    looked_up: list[int] = []
+    find = store.existing_from
+    monkeypatch.setattr(
+        KeyValueStore, "existing_from", lambda _, *span: looked_up.append(span[-1]) or find(*span)
+    )
+    walked = walk(store, request)
+    while not walked.measure(1000, 10_000):
+        pass
+    assert b"".join(walked.pieces(250, 10_000)) + walked.tail == wanted
+    assert sum(looked_up) < 3 * 2000
+
+
 def forget_all(store: KeyValueStore, rows: DictRows) -> None:
     while store.has_garbage:
         for row_id in store.forget_slice(7):
