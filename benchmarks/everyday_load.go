@@ -49,10 +49,13 @@ var workloads = map[string]workload{
 	"count":            {1, count, churn},
 	"keys":             {1, listKeys, churn},
 	"puts-beside-list": {8, put, listAll},
+	"list-beside-puts": {1, listAll, put},
 	"txn100":           {4, put100, nil},
 	"watch":            {8, watchAndCancel, nil},
 	"hashkv":           {1, hash, nil},
 	"snapshot":         {1, snapshot, nil},
+	"defragment":       {1, defragment, nil},
+	"keep-alive":       {64, keepAlive, nil},
 	"large-put":        {4, putLarge, nil},
 	"lease":            {8, grantAndRevoke, nil},
 	"lock":             {4, lock, nil},
@@ -159,6 +162,27 @@ func snapshot(c *v3.Client, _ int) {
 	answer := must(c.SnapshotWithVersion(ctx))
 	defer answer.Snapshot.Close()
 	must(io.Copy(io.Discard, answer.Snapshot))
+}
+
+func defragment(c *v3.Client, _ int) { must(c.Defragment(ctx, *endpoint)) }
+
+var (
+	connectRenewers sync.Once
+	renewers        [8]*v3.Client
+	leases          [64]v3.LeaseID
+)
+
+// keepAlive opens a stream for each renewal, on eight connections, as etcd's `benchmark lease-keepalive` does.
+func keepAlive(c *v3.Client, n int) {
+	connectRenewers.Do(func() {
+		for i := range renewers {
+			renewers[i] = connect()
+		}
+		for i := range leases {
+			leases[i] = must(c.Grant(ctx, 100)).ID
+		}
+	})
+	must(renewers[n%len(renewers)].KeepAliveOnce(ctx, leases[n%len(leases)]))
 }
 
 var large = strings.Repeat("v", 100<<10)

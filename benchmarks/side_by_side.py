@@ -115,9 +115,9 @@ PASSWORD = "benchmark"
 
 
 def used_s(pid: int) -> float:
-    """Processor time that a process has had."""
+    """Processor time of a process, and of its children that have ended."""
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICK
+    return sum(map(int, fields[11:15])) / TICK
 
 
 class Side:
