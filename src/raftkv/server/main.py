@@ -382,7 +382,10 @@ class _Daemon:
         are_busy = any(group.open for group in self._groups)
         if self._workers is not None and self._workers.are_busy:
             are_busy = True
-        if not are_busy or self._loop.time() > self._drain_deadline:
+        if not are_busy:
+            self._stopped.set()
+        elif self._loop.time() > self._drain_deadline:
+            _LOG.warning("closing connections that are still busy after %g s", STOP_TIMEOUT_S)
             self._stopped.set()
         else:
             self._loop.call_later(0.02, self._wait_drained)

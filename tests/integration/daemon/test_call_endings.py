@@ -6,7 +6,8 @@ from http.client import HTTPConnection
 
 import pytest
 
-from kvclient import KvClientError, RequestError
+from kvclient import Client, ClientTLS, KvClientError, RequestError
+from tests.kit.authority import Authority
 from tests.kit.servers import PATIENT_S, Cluster
 from tests.kit.waiting import wait_for
 
@@ -67,3 +68,17 @@ def test_a_shutdown_ends_watches_with_an_error(cluster, http):
             next(watch)
     assert json.loads(response.read())["error"]["code"] == 14
     cluster.start_members()
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_shutdown_does_not_wait_for_an_idle_client_with_tls(tmp_path, workers):
+    authority = Authority(tmp_path, "servers")
+    flags = [f"--workers={workers}"]
+    with Cluster(
+        "raftkv", tmp_path, flags=flags, certificate=authority.issue("server")
+    ) as cluster:
+        (member,) = cluster.members
+        with Client([member.secure_url], tls=ClientTLS(str(authority.path))) as client:
+            client.put("a", "1")
+            assert member.stop() == 0
+    assert "still busy" not in member.log.read_text()

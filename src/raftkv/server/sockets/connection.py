@@ -7,9 +7,11 @@ v2 API, over TLS or not. Nothing here allocates a task or a future.
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import logging
 import resource
 import ssl
+import termios
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -503,6 +505,28 @@ class Connection(asyncio.Protocol):
             self.touch()
         elif self._transport is not None:
             self._transport.close()
+        if self.is_tls:
+            self._group.loop.call_later(LINGER_S, self._abort_once_delivered)
+
+    def _abort_once_delivered(self) -> None:
+        """TLS waits for the client to confirm a close, which an idle client that does not read never does."""
+        transport = self._transport
+        if transport is None:
+            return
+        if transport.is_closing() and not _has_undelivered(transport):
+            transport.abort()
+        else:
+            self._group.loop.call_later(LINGER_S, self._abort_once_delivered)
+
+
+def _has_undelivered(transport: asyncio.Transport) -> bool:
+    """Whether the client's kernel has yet to acknowledge something that was written."""
+    if transport.get_write_buffer_size():
+        return True
+    raw = transport.get_extra_info("socket")
+    if raw is None or raw.fileno() < 0:  # the client has just left
+        return False
+    return any(fcntl.ioctl(raw.fileno(), termios.TIOCOUTQ, bytes(4)))
 
 
 def use_all_descriptors() -> None:
