@@ -187,7 +187,7 @@ class KeyValueStore:
         self._overlay[row_id] = row
         if lease or self._key_lease:
             self.leases.attach(key, lease)
-        change = Change(row_id, key, row, previous)
+        change = _new(Change, (row_id, key, row, previous))
         self.changes.append(change)
         return change
 
@@ -207,7 +207,7 @@ class KeyValueStore:
         if self._key_lease:
             self.leases.attach(key, 0)
         self.revision = main
-        return Change(row_id, key, row, previous)
+        return _new(Change, (row_id, key, row, previous))
 
     def _note_put(self, key: bytes, main: int, row_id: int) -> tuple[Sequence[int], int]:
         """Add a row to the index: ((create revision, version, …), the live row before this one)."""

@@ -17,7 +17,7 @@ from etcdwire.errors import ApiError
 from raftkv.api.measures.counters import Metrics
 from raftkv.backend import limits as backend_limits
 from raftkv.backend.environment import RowWrite
-from raftkv.backend.schema import Table
+from raftkv.backend.schema import NUMBER, Table
 from raftkv.replica.state.machine import Machine
 from raftkv.replica.step import Replica
 from raftkv.server.disks import limits
@@ -226,10 +226,12 @@ class Flushing:
         if unflushed.is_anew:
             self._uncommitted_rows, self._garbage, deleted = [], GarbageRows(), ()
             self._forgotten = 0
-        rows = [(change.row_id.to_bytes(8, "big"), change.row) for change in unflushed.rows]
-        self._uncommitted_rows.extend(change.row_id for change in unflushed.rows)
-        self._flushed_bytes += sum([len(row) for _, row in rows])
-        tombstones = sum(change.row_id & 1 for change in unflushed.rows)
+        row_ids = [change.row_id for change in unflushed.rows]
+        values = [change.row for change in unflushed.rows]
+        rows = list(zip(map(NUMBER.pack, row_ids), values, strict=True))
+        self._uncommitted_rows += row_ids
+        self._flushed_bytes += sum(map(len, values))
+        tombstones = sum([row_id & 1 for row_id in row_ids])
         metrics.deletes += tombstones
         metrics.puts += len(rows) - tombstones
         metrics.compacted += len(deleted)

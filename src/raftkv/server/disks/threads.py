@@ -14,6 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import field
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
@@ -247,7 +248,7 @@ class FlushBatch:
 
     def count_bytes(self) -> int:
         """About how much memory it keeps in use."""
-        sizes = [len(row) for _, row in self.rows]
+        sizes = list(map(len, map(itemgetter(1), self.rows)))
         sizes += [len(row or b"") for _, _, row in self.others]
         sizes += [len(event.node.value or "") for event in self.events]
         return sum(sizes) + len(sizes) * ROW_OVERHEAD_BYTES
