@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import struct
 from collections.abc import Callable
 from functools import cache
 from typing import Any, ClassVar, Final, TypeVar
@@ -166,6 +167,7 @@ def _make_field(number: int, name: str, type_text: str) -> Field:
 
 
 _SMALL = [bytes((i,)) for i in range(128)]
+_pack_two, _pack_three, _pack_four = (struct.Struct(f"{size}B").pack for size in (2, 3, 4))
 
 
 def encode_varint(value: int) -> bytes:
@@ -173,12 +175,12 @@ def encode_varint(value: int) -> bytes:
     if 0 <= value < 128:
         return _SMALL[value]
     if 0 < value < 16384:
-        return bytes((value & 127 | 128, value >> 7))
+        return _pack_two(value & 127 | 128, value >> 7)
     if 0 < value < 2097152:
-        return bytes((value & 127 | 128, value >> 7 & 127 | 128, value >> 14))
+        return _pack_three(value & 127 | 128, value >> 7 & 127 | 128, value >> 14)
     if 0 < value < 268435456:
         low, high = value & 127 | 128, value >> 14
-        return bytes((low, value >> 7 & 127 | 128, high & 127 | 128, high >> 7))
+        return _pack_four(low, value >> 7 & 127 | 128, high & 127 | 128, high >> 7)
     value &= U64
     out = bytearray()
     while value > 127:

@@ -34,8 +34,9 @@ def read_usual_txn(data: bytes, ops_max: int = sys.maxsize) -> UsualTxn | None:
     than ``ops_max`` is read no further.
     """
     guards: list[Guard] = []
-    branches: tuple[list[Operation], list[Operation]] = ([], [])
-    written = [0, 0]
+    success: list[Operation] = []
+    failure: list[Operation] = []
+    written_count = 0
     has_put = False
     at, end = 0, len(data)
     try:
@@ -55,21 +56,23 @@ def read_usual_txn(data: bytes, ops_max: int = sys.maxsize) -> UsualTxn | None:
                 operation = _read_operation(data, begin, stop)
                 if operation is None:
                     return None
-                branch = tag == 0x1A
-                branches[branch].append(operation)
-                if len(branches[branch]) > ops_max:
+                branch = success if tag == 0x12 else failure
+                branch.append(operation)
+                if len(branch) > ops_max:
                     return None
                 if operation[0] != RANGE:
-                    written[branch] += 1
+                    written_count += 1
                     has_put = has_put or operation[0] == PUT
             else:
                 return None
             at = stop
     except (IndexError, DecodeError):
         return None
-    if not any(written) or (max(written) > 1 and any(map(_writes_twice, branches))):
+    if not written_count:
         return None
-    return guards, *branches, has_put
+    if written_count > 1 and (_writes_twice(success) or _writes_twice(failure)):
+        return None
+    return guards, success, failure, has_put
 
 
 def _writes_twice(operations: list[Operation]) -> bool:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import struct
 from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+FRAME_HEADER: Final = struct.Struct(">IBI")
+"""Length << 8 | type, flags, stream id."""
 
 DATA: Final = 0
 HEADERS: Final = 1

@@ -31,6 +31,8 @@ CONTROL_OUTPUT_BYTES_MAX: Final = 1 << 20
 """Unread answers to PING and SETTINGS beyond this: the peer floods and does not read."""
 
 _CONTINUE: Final = encode_headers(((b":status", b"100"),))
+_ENDS_ALL: Final = f.END_HEADERS | f.END_STREAM
+_pack_header, _unpack_header = f.FRAME_HEADER.pack, f.FRAME_HEADER.unpack_from
 
 
 class Handler(Protocol):
@@ -197,15 +199,14 @@ class ServerSession:
             at = len(f.PREFACE)
         end = len(buffer)
         while end - at >= 9:
-            length = buffer[at] << 16 | buffer[at + 1] << 8 | buffer[at + 2]
+            length, flags, stream_id = _unpack_header(buffer, at)
+            length, kind = length >> 8, length & 0xFF
             if length > f.DEFAULT_FRAME_BYTES:
                 raise f.ConnectionProtocolError(f.FRAME_SIZE_ERROR, f"frame of {length} bytes")
             stop = at + 9 + length
             if stop > end:
                 break
-            kind = buffer[at + 3]
-            flags = buffer[at + 4]
-            stream_id = int.from_bytes(buffer[at + 5 : at + 9], "big") & 0x7FFFFFFF
+            stream_id &= 0x7FFFFFFF
             payload = buffer[at + 9 : stop]
             at = stop
             if not self._settings_seen and kind != f.SETTINGS:
@@ -532,7 +533,6 @@ class ServerSession:
         if stream is None:
             return
         size = len(payload)
-        raw_id = stream_id.to_bytes(4, "big")
         if (
             size <= self._send_window
             and size <= stream.window
@@ -545,17 +545,11 @@ class ServerSession:
             self._send_window -= size
             self.output.extend(
                 (
-                    (len(before) << 8 | f.HEADERS).to_bytes(4, "big"),
-                    b"\x04",
-                    raw_id,
+                    _pack_header(len(before) << 8 | f.HEADERS, f.END_HEADERS, stream_id),
                     before,
-                    (size << 8).to_bytes(4, "big"),
-                    b"\x00",
-                    raw_id,
+                    _pack_header(size << 8, 0, stream_id),
                     payload,
-                    (len(final) << 8 | f.HEADERS).to_bytes(4, "big"),
-                    b"\x05",
-                    raw_id,
+                    _pack_header(len(final) << 8 | f.HEADERS, _ENDS_ALL, stream_id),
                     final,
                 ),
             )
@@ -584,14 +578,7 @@ class ServerSession:
             if size <= self._send_window and size <= stream.window and size <= self._frame_bytes:
                 self._send_window -= size
                 stream.window -= size
-                self.output.extend(
-                    (
-                        (size << 8).to_bytes(4, "big"),
-                        b"\x00",
-                        stream_id.to_bytes(4, "big"),
-                        payload,
-                    ),
-                )
+                self.output += (_pack_header(size << 8, 0, stream_id), payload)
                 return 0
             stream.pending = []
             self._blocked[stream_id] = stream
