@@ -113,18 +113,19 @@ def encode_key_rows(
     A row stays empty unless it is the newest of a short key without a lease.
     """
     rows = []
-    known, numbers = (0, 0, 0), b""  # the keys of one transaction often share their numbers
+    known, modified, numbers = 0, b"", b""  # the keys of one transaction share their revision
     for key, row_id, history in zip(keys, row_ids, map(index.__getitem__, keys), strict=True):
-        if history[-1] != row_id or key in leased or len(key) > 127:
+        size = len(key)
+        if history[-1] != row_id or size > 127 or key in leased:
             rows.append(b"")
             continue
-        present = created, main, version = history[0], row_id >> REVISION_SHIFT, history[1]
-        if present != known:
-            known, modified = present, encode_varint(main)
-            if created == main and version == 1:
-                numbers = b"\x10%b\x18%b\x20\x01" % (modified, modified)
-            else:
-                parts = encode_varint(created), modified, encode_varint(version)
-                numbers = b"\x10%b\x18%b\x20%b" % parts
-        rows.append(_KEY_HEADS[len(key)] + key + numbers)
+        main = row_id >> REVISION_SHIFT
+        if main != known:
+            known, modified, numbers = main, encode_varint(main), b""
+        if history[0] == main and history[1] == 1:
+            numbers = numbers or b"\x10%b\x18%b\x20\x01" % (modified, modified)
+            rows.append(_KEY_HEADS[size] + key + numbers)
+        else:
+            parts = encode_varint(history[0]), modified, encode_varint(history[1])
+            rows.append(_KEY_HEADS[size] + key + b"\x10%b\x18%b\x20%b" % parts)
     return rows
