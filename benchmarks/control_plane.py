@@ -15,11 +15,12 @@ import ssl
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPSConnection
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -183,25 +184,39 @@ def measure(engine: str, count: int) -> list[float]:
             side.cluster.kill()
 
 
+def write_row(phase: str, etcd_ms: Sequence[float], ours_ms: Sequence[float]) -> str:
+    """One phase, from its figure in each round."""
+    theirs, own = median(etcd_ms), median(ours_ms)
+    ratios = [one / other for one, other in zip(ours_ms, etcd_ms, strict=True)]
+    spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+    return f"| {phase} | {theirs:.2f} ms | {own:.2f} ms | {own / theirs:.2f} | {spread} |"
+
+
 def main() -> None:
     """Measure and write the page."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--objects", type=int, default=3000)
+    parser.add_argument("--objects", type=int, default=2000)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--out", type=Path, default=ROOT / "benchmarks/results/control-plane.md")
     options = parser.parse_args()
     for program in PROGRAMS:
         if shutil.which(program) is None:
             sys.exit(f"bench: {program} is not in PATH; conda-forge has it in kubernetes-server")
-    etcd, ours = (measure(ENGINES[name], options.objects) for name in ("etcd", "raftkv"))
-    rows = [
-        f"| {phase} | {theirs:.2f} ms | {own:.2f} ms | {own / theirs:.2f} |"
-        for phase, theirs, own in zip(PHASES, etcd, ours, strict=True)
-    ]
+    found: dict[str, list[list[float]]] = {name: [] for name in ENGINES}
+    for number in range(options.rounds):
+        for name in sorted(ENGINES, reverse=number % 2 == 1):
+            print(f"round {number + 1} of {options.rounds}: {name}", file=sys.stderr)
+            found[name].append(measure(ENGINES[name], options.objects))
+    by_phase = (zip(*found[name], strict=True) for name in ("etcd", "raftkv"))
+    rows = map(write_row, PHASES, *by_phase)
     options.out.write_text(
         "# A Kubernetes control plane\n\n"
         f"Processor time of three members per object, for {options.objects:,} ConfigMaps and {CLIENTS} "
-        f"clients (`./run bench control-plane`). {describe_run()}.\n\n"
-        "| phase | etcd | raftkvd | raftkvd / etcd |\n|---|---|---|---|\n" + "\n".join(rows) + "\n"
+        "clients (`./run bench control-plane`). The members run as the charm deploys them, with one worker each. "
+        f"Medians of {options.rounds} alternated rounds. {describe_run()}.\n\n"
+        "| phase | etcd | raftkvd | raftkvd / etcd | by round |\n|---|---|---|---|---|\n"
+        + "\n".join(rows)
+        + "\n\n[Profiles](profiles.md#a-kubernetes-control-plane) shows where the time goes.\n"
     )
     print(options.out.read_text())
 
