@@ -10,10 +10,11 @@ from etcdwire.changes.segments import name_segment
 from etcdwire.messages import RangeRequest
 from kvbackup.key_digests import digest_keys
 from kvbackup.repository.layout import format_place
+from kvbackup.revert.noted_times import NotedTimes
 from kvclient import Client
 from kvclient.archive.times import format_time
-from tests.integration.daemon.test_archive import wait_for_another_second
 from tests.kit.servers import Cluster
+from tests.kit.waiting import wait_for
 from tests.unit.etcd_charm.conftest import bench
 from tests.unit.etcd_charm.test_archives import make_segment
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
@@ -31,6 +32,13 @@ def read_all(client):
     return {row.key: row.value for row in client.range(RangeRequest(b"\0", b"\0")).kvs}
 
 
+def is_noted(client, revision):
+    """A new member notes no time in its first second or so."""
+    now = int(time.time())
+    moment = NotedTimes(client, lambda member: Client(member.client_urls)).find_moment(revision)
+    return moment is not None and moment.second < now
+
+
 def test_revert_previews_applies_and_can_be_undone(bench, cluster):
     b = bench()
     state, b.engine.connect = b.found(), lambda *_: Client(cluster.endpoints)
@@ -39,7 +47,7 @@ def test_revert_previews_applies_and_can_be_undone(bench, cluster):
         client.put("app/leased", "old", lease=lease)
         client.put("app/changed", "old")
         good = client.put("app/deleted", "old")
-        wait_for_another_second()
+        wait_for(lambda: is_noted(client, good), 5, "the member has noted the time")
         when = format_time(int(time.time()))
         client.delete("app/deleted")
         client.lease_revoke(lease)
