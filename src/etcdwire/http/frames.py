@@ -61,13 +61,7 @@ class ConnectionProtocolError(Exception):
 
 def build(kind: int, flags: int, stream_id: int, payload: bytes | memoryview = b"") -> bytes:
     """One frame: 24-bit length, type, flags, 31-bit stream id, payload (section 4.1)."""
-    return b"".join(
-        (
-            (len(payload) << 8 | kind).to_bytes(4, "big"),
-            (flags << 32 | stream_id).to_bytes(5, "big"),
-            payload,
-        ),
-    )
+    return b"".join((FRAME_HEADER.pack(len(payload) << 8 | kind, flags, stream_id), payload))
 
 
 def build_head(flags: int, stream_id: int, block: bytes) -> bytes:
