@@ -26,7 +26,13 @@ from typing import Any
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
-from benchmarks.side_by_side import ENGINES, USER, Side, describe_run  # noqa: E402
+from benchmarks.side_by_side import (  # noqa: E402
+    ENGINES,
+    USER,
+    Side,
+    describe_deployment,
+    describe_run,
+)
 from tests.kit.servers import free_ports  # noqa: E402
 from tests.kit.waiting import wait_for  # noqa: E402
 
@@ -202,6 +208,8 @@ def main() -> None:
     for program in PROGRAMS:
         if shutil.which(program) is None:
             sys.exit(f"bench: {program} is not in PATH; conda-forge has it in kubernetes-server")
+    if ENGINES["etcd"] != "newest":
+        sys.exit("bench: install Go, which builds the newest etcd")
     found: dict[str, list[list[float]]] = {name: [] for name in ENGINES}
     for number in range(options.rounds):
         for name in sorted(ENGINES, reverse=number % 2 == 1):
@@ -212,7 +220,7 @@ def main() -> None:
     options.out.write_text(
         "# A Kubernetes control plane\n\n"
         f"Processor time of three members per object, for {options.objects:,} ConfigMaps and {CLIENTS} "
-        "clients (`./run bench control-plane`). The members run as the charm deploys them, with one worker each. "
+        f"clients (`./run bench control-plane`). {describe_deployment()}. "
         f"Medians of {options.rounds} alternated rounds. {describe_run()}.\n\n"
         "| phase | etcd | raftkvd | raftkvd / etcd | by round |\n|---|---|---|---|---|\n"
         + "\n".join(rows)

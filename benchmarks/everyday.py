@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shutil
 import signal
 import statistics
 import subprocess
@@ -23,9 +22,10 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
+from benchmarks.go_programs import build_program  # noqa: E402
 from benchmarks.side_by_side import ENGINES, Side, describe_run, wait_settled  # noqa: E402
 
-CLIENT = ROOT / ".cache" / "everyday_load"
+CLIENT = "everyday_load"
 WORKLOADS = {
     "pages": "list in pages of 500 at the first page's revision",
     "page": "one page of 500, from anywhere in the prefix",
@@ -70,8 +70,8 @@ class Result(NamedTuple):
 def run_client(side: Side, setup: Setup, workload: str, seconds: float = 0) -> str:
     """What the Go client prints."""
     command = [
-        str(CLIENT), f"-endpoint={side.leader}", f"-keys={setup.keys}",
-        f"-value-bytes={setup.value_bytes}", f"-seconds={seconds}", workload,
+        build_program(CLIENT), f"-endpoint={side.leader}", f"-gateway={side.http_leader}",
+        f"-keys={setup.keys}", f"-value-bytes={setup.value_bytes}", f"-seconds={seconds}", workload,
     ]  # fmt: skip
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
 
@@ -153,10 +153,7 @@ def main() -> None:
     parser.add_argument("--growth", default="10000,100000,1000000", help="default: %(default)s")
     parser.add_argument("--no-table", action="store_true")
     a = parser.parse_args()
-    if shutil.which("go") is None:
-        sys.exit("bench: install Go, which builds etcd and its client")
-    source = ROOT / "benchmarks" / "everyday_load.go"
-    subprocess.run(["go", "build", "-o", CLIENT, source], cwd=ROOT / "tests/newest", check=True)
+    build_program(CLIENT)
     loads = a.loads.split(",")
     if not set(loads) <= WORKLOADS.keys():
         parser.error(f"--loads takes some of {', '.join(WORKLOADS)}, not {a.loads}")

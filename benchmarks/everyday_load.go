@@ -26,6 +26,7 @@ const prefix = "/registry/pods/"
 
 var (
 	endpoint = flag.String("endpoint", "", "the leader's URL")
+	gateway  = flag.String("gateway", "", "the leader's URL for JSON")
 	keys     = flag.Int("keys", 100000, "keys under the prefix")
 	size     = flag.Int("value-bytes", 1024, "bytes of each value")
 	seconds  = flag.Float64("seconds", 2, "start no operation after so long")
@@ -217,7 +218,7 @@ type fields map[string]any
 // post calls the JSON gateway, and expects an answer of at least so many bytes.
 func post(method string, request fields, least int) {
 	body := bytes.NewReader(must(json.Marshal(request)))
-	answer := must(web.Post(*endpoint+"/v3/kv/"+method, "application/json", body))
+	answer := must(web.Post(*gateway+"/v3/kv/"+method, "application/json", body))
 	defer answer.Body.Close()
 	if n := must(io.Copy(io.Discard, answer.Body)); answer.StatusCode != 200 || int(n) < least {
 		log.Fatalf("%s: %s, %d bytes", method, answer.Status, n)

@@ -13,7 +13,6 @@ import json
 import random
 import selectors
 import socket
-import ssl
 import time
 from collections.abc import Callable
 from typing import Final
@@ -53,18 +52,15 @@ def literal(first: bytes, *texts: bytes) -> bytes:
 class Wire:
     """One connection, with so many requests under way."""
 
-    def __init__(self, endpoint: str, method: str, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, endpoint: str, method: str) -> None:
         host, _, port = endpoint.rpartition(":")
         self.socket = socket.create_connection((host, int(port)))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if tls is not None:
-            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
-        self._method_and_scheme = b"\x83\x87" if tls else b"\x83\x86"  # POST; https or http
         settings = {f.SETTINGS_ENABLE_PUSH: 0, f.SETTINGS_INITIAL_WINDOW_SIZE: WINDOW_BYTES}
         more = (WINDOW_BYTES - f.DEFAULT_WINDOW_BYTES).to_bytes(4, "big")
         self.out = [f.PREFACE, f.build_settings(settings), f.build(f.WINDOW_UPDATE, 0, 0, more)]
         self._first_block = (
-            self._method_and_scheme
+            b"\x83\x86"  # POST, http
             + literal(b"\x44", b"/etcdserverpb.KV/" + method.encode())
             + literal(b"\x41", endpoint.encode())
             + literal(b"\x5f", b"application/grpc")
@@ -82,9 +78,7 @@ class Wire:
         """Begin a worker's request; it waits when the server's window is used up."""
         stream_id = self._next_id
         self._next_id = stream_id + 2
-        block = (
-            self._method_and_scheme + b"\xc1\xc0\xbf\xbe" if stream_id > 1 else self._first_block
-        )
+        block = b"\x83\x86\xc1\xc0\xbf\xbe" if stream_id > 1 else self._first_block
         name = stream_id.to_bytes(4, "big")
         size = len(body)
         raw = b"".join((
@@ -145,16 +139,11 @@ class Wire:
 
 
 def drive(
-    endpoint: str,
-    method: str,
-    workers: tuple[int, int],
-    count: int,
-    next_body: NextBody,
-    tls: ssl.SSLContext | None = None,
+    endpoint: str, method: str, workers: tuple[int, int], count: int, next_body: NextBody
 ) -> dict[str, float]:
     """Keep so many connections times streams busy until ``count`` requests are answered."""
     connections, streams = workers
-    wires = [Wire(endpoint, method, tls) for _ in range(connections)]
+    wires = [Wire(endpoint, method) for _ in range(connections)]
     selector = selectors.DefaultSelector()
     for wire in wires:
         selector.register(wire.socket, selectors.EVENT_READ, wire)
@@ -194,13 +183,6 @@ def drive(
     }
 
 
-def make_context(authority: str, certificate: str, key: str) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=authority)
-    context.load_cert_chain(certificate, key)
-    context.set_alpn_protocols(["h2"])
-    return context
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("endpoint", help="HOST:PORT")
@@ -209,15 +191,13 @@ def main() -> None:
     parser.add_argument("--streams", type=int, default=8)
     parser.add_argument("--requests", type=int, default=20_000)
     parser.add_argument("--keys", type=int, default=10_000)
-    parser.add_argument("--tls", nargs=3, metavar=("CA", "CERTIFICATE", "KEY"))
     a = parser.parse_args()
     chance = random.Random(7)
     made = [make_request(a.kind, b"bench/k%06d" % i, b"v" * 256) for i in range(a.keys)]
     bodies = [grpc.frame(encode(message)) for _, message in made]
     picks = itertools.cycle([bodies[chance.randrange(a.keys)] for _ in range(PICKS)])
     workers = a.connections, a.streams
-    tls = make_context(*a.tls) if a.tls else None
-    result = drive(a.endpoint, made[0][0], workers, a.requests, lambda *_: next(picks), tls)
+    result = drive(a.endpoint, made[0][0], workers, a.requests, lambda *_: next(picks))
     print("RESULT " + json.dumps(result))
 
 

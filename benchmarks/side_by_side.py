@@ -31,15 +31,16 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "src")]
 
 from benchmarks import deployed  # noqa: E402
+from benchmarks.go_programs import build_program  # noqa: E402
 from benchmarks.keyed_load import make_request  # noqa: E402 - after the path
 from etcdwire import messages as m  # noqa: E402
 from etcdwire import messages_auth as ma  # noqa: E402
 from etcdwire.http import grpc  # noqa: E402
 from etcdwire.protobuf import encode  # noqa: E402
 from kvclient import Client, KvClientError  # noqa: E402
-from raftkv.server.settings.workers_count import read_workers_count  # noqa: E402
+from raftkv.server.settings.workers_count import count_cores, read_workers_count  # noqa: E402
 from tests.kit.authority import Authority  # noqa: E402
-from tests.kit.servers import SOURCES, Cluster, command_of  # noqa: E402
+from tests.kit.servers import SOURCES, command_of  # noqa: E402
 
 TICK = os.sysconf("SC_CLK_TCK")
 KEY, VALUE = b"bench/k000001", b"v" * 256
@@ -53,8 +54,16 @@ ENGINES = {"etcd": "newest" if command_of("newest") else "etcd", "raftkv": "raft
 """What stands on which side."""
 KEYED = ("put", "txn", "keyed-range")
 """Loads of v3 with random keys, by ``keyed_load``; the others repeat one body, by h2load."""
+DEPLOYED = {
+    "deployed put 64": "puts, 64 at a time",
+    "deployed txn 64": "transactions, 64 at a time",
+    "deployed get 64": "gets, 64 at a time",
+    "deployed put 4": "puts, 4 at a time",
+    "deployed get 4": "gets, 4 at a time",
+}
+"""The first table: etcd's Go client, and members as the charm deploys them."""
 LOADS = [
-    *(f"deployed {kind} 8x8" for kind in ("put", "txn", "range")),
+    *DEPLOYED,
     *(
         f"v3 {kind} {shape}"
         for kind in ("put", "txn", "range")
@@ -135,8 +144,8 @@ class Side:
     ) -> None:
         self.authority = authority = Authority(directory, "servers")
         if is_deployed:
-            flags = [*deployed.list_flags(authority, engine), *flags]
-        kind = deployed.DeployedCluster if is_deployed else Cluster
+            flags = [*deployed.list_flags(authority), *flags]
+        kind = deployed.DeployedCluster if is_deployed else deployed.TunedCluster
         certificate = authority.issue("server")
         self.cluster = kind(engine, directory, size, [*FLAGS, *flags], sources, certificate)
         self.cluster.__enter__()
@@ -146,8 +155,9 @@ class Side:
             for number in range(1000):
                 client.put(b"many/%06d" % number, VALUE)
             self.credentials = deployed.add_user(client, authority) if is_deployed else ()
-        if is_deployed:
-            self.enable_auth()
+            if is_deployed:
+                deployed.add_keys(client, VALUE)
+                self.enable_auth()
         self.pids = [p.process.pid for p in self.cluster.members if p.process is not None]
 
     def find_leader(self) -> str:
@@ -163,6 +173,11 @@ class Side:
     def secure_leader(self) -> str:
         """The leader's URL with TLS."""
         return next(x.secure_url for x in self.cluster.members if x.client_url == self.leader)
+
+    @property
+    def http_leader(self) -> str:
+        """The leader's URL for metrics and the JSON gateway."""
+        return next(x.http_url for x in self.cluster.members if x.client_url == self.leader)
 
     def enable_auth(self) -> None:
         """From now on every request needs the token of a user."""
@@ -200,7 +215,7 @@ class Side:
         return sum(member.resident_bytes() >> 20 for member in self.cluster.members)
 
     def syncs(self) -> int:
-        with urllib.request.urlopen(f"{self.leader}/metrics", timeout=5) as answer:
+        with urllib.request.urlopen(f"{self.http_leader}/metrics", timeout=5) as answer:
             text = answer.read().decode()
         found = re.search(r"^etcd_disk_wal_fsync_duration_seconds_count (\S+)", text, re.MULTILINE)
         return int(float(found.group(1))) if found else 0
@@ -211,14 +226,13 @@ def run_load(load: str, side: Side, work: Path) -> dict[str, Any]:
     api, kind, *rest = load.split()
     address = side.leader.removeprefix("http://")
     if api == "deployed":
-        address = side.secure_leader.removeprefix("https://")
-    if api == "deployed" or (api == "v3" and kind in KEYED):
+        command = deployed.make_command(kind, rest[0], side.cluster, side.credentials)
+    elif api == "v3" and kind in KEYED:
         connections, streams = rest[0].split("x")
         command = [
             sys.executable, str(ROOT / "benchmarks" / "keyed_load.py"), address,
             kind.removeprefix("keyed-"), f"--connections={connections}", f"--streams={streams}",
             f"--requests={REQUESTS[rest[0]]}",
-            *(["--tls", *map(str, side.credentials)] if api == "deployed" else []),
         ]  # fmt: skip
     elif api == "kubernetes":
         command = kubernetes_command(kind, rest[0], address)
@@ -311,8 +325,15 @@ def measure(load: str, side: Side, work: Path) -> dict[str, Any]:
 
 def compare(size: int, loads: list[str], rounds: int) -> list[dict[str, Any]]:
     """All loads on clusters of one size, each with the etcd that serves them."""
+    if ENGINES["etcd"] != "newest":
+        unfair = [load for load in loads if load.startswith(("deployed", "tls"))]
+        for load in unfair:
+            print(f"skipped {load}: it needs Go, which builds the newest etcd and its client")
+        loads = [load for load in loads if load not in unfair]
     of_v2 = [load for load in loads if load.startswith("v2")]
     of_charm = [load for load in loads if is_deployed(load)]
+    if of_charm:
+        build_program("deployed_load")  # before anything is measured
     others = [load for load in loads if load not in of_v2 + of_charm]
     groups = (ENGINES["etcd"], of_charm), (ENGINES["etcd"], others), ("etcd", of_v2)
     return [row for etcd, some in groups if some for row in compare_with(etcd, size, some, rounds)]
@@ -388,6 +409,8 @@ def compare_one(
             row[f"{engine}_{key}"] = statistics.median(r[key] for r in results)
         row[f"{engine}_errors"] = sum(r.get("errors", 0) for r in results)
     row["ratio"] = row["raftkv_rps"] / row["etcd_rps"]
+    pairs = zip(found["raftkv"], found["etcd"], strict=True)
+    row["ratios"] = [ours["rps"] / theirs["rps"] for ours, theirs in pairs]
     print(
         f"{size} member(s)  {load:16} etcd {row['etcd_rps']:9.0f}/s  raftkv "
         f"{row['raftkv_rps']:9.0f}/s  ratio {row['ratio']:5.2f}  p99 "
@@ -458,38 +481,42 @@ def describe_run() -> str:
     )
 
 
-DEPLOYED = {
-    "deployed put 8x8": "writes, 64 at a time",
-    "deployed txn 8x8": "transactions, 64 at a time",
-    "deployed range 8x8": "reads, 64 at a time",
-}
-"""The first table."""
-SUMMARY = {
-    "v3 put 1x1": "writes, one client",
-    "v3 put 16x16": "writes, 256 at a time",
-    "v3 range 8x8": "reads, 64 at a time",
-    "watch 1000x10": "events to 1,000 watchers",
-    "kubernetes update 16x16": "Kubernetes' updates, 256 at a time",
-}
-"""The second one."""
+def describe_deployment() -> str:
+    """How both engines are set up for deployed loads."""
+    workers = read_workers_count("auto", count_cores())
+    return (
+        "Clients and peers use mutual TLS, and the user comes from a certificate. etcd has a separate port for "
+        "HTTP (`--listen-client-http-urls`), which is its faster configuration. raftkvd starts as many workers "
+        f"as under the charm: {workers or 'none'} on this machine"
+    )
 
 
-def summarise(rows: list[dict[str, Any]], title: str, texts: dict[str, str]) -> list[str]:
-    """The loads that most readers look for, in words."""
-    lines = [f"| {title} | etcd | raftkvd | ratio |", "|---|---|---|---|"]
-    found = {row["load"]: row for row in rows if row["members"] == 3}
-    lines += [
-        f"| {text} | {found[load]['etcd_rps']:,.0f}/s | {found[load]['raftkv_rps']:,.0f}/s "
-        f"| {found[load]['ratio']:.1f} |"
-        for load, text in texts.items()
-        if load in found
+def write_headline(rows: list[dict[str, Any]]) -> list[str]:
+    """The first table and its method; nothing if its loads were not run."""
+    lines = [
+        f"| {DEPLOYED[row['load']]} | {row['etcd_rps']:,.0f} | {row['raftkv_rps']:,.0f} "
+        f"| **{row['ratio']:.2f}** | {min(row['ratios']):.2f} to {max(row['ratios']):.2f} "
+        f"| {row['etcd_cpu_us']:,.0f} / {row['raftkv_cpu_us']:,.0f} "
+        f"| {row['etcd_p99_us'] / 1000:.1f} / {row['raftkv_p99_us'] / 1000:.1f} |"
+        for row in rows
+        if is_headline(row)
     ]
-    return lines
+    method = (
+        f"One Go `clientv3` knows all three members. It picks from {deployed.KEYS:,} keys at random, and gives "
+        f"each request a deadline. A transaction compares, puts and gets one key. A round takes {deployed.SECONDS} s. "
+        f"{describe_deployment()}. Pairs are etcd / raftkvd, and CPU time is that of all members together."
+    )
+    head = "| load | etcd /s | raftkvd /s | **ratio** | ratio by round | CPU µs per request | p99 ms |"
+    return [head, "|---" * 7 + "|", *lines, "", method, ""] if lines else []
+
+
+def is_headline(row: dict[str, Any]) -> bool:
+    return row["members"] == 3 and row["load"] in DEPLOYED
 
 
 HOW = f"""\
-Deployed loads have TLS for clients and peers, a user from a certificate who owns a prefix, and one worker per member of
-raftkvd; they take random keys.
+These load generators send only to the leader, and need less CPU time than a client library. They show what a server can
+do at best. Expect the ratios of the Go client in an application.
 
 `CxM` is connections x gRPC streams in a closed loop; v3 put, txn and keyed-range take random ones of 10,000 keys (a
 client in Python), other v3, TLS and auth loads repeat one request (h2load); v2 (wrk, 1,000 random keys, beside the last
@@ -542,12 +569,7 @@ def conclude(rows: list[dict[str, Any]]) -> list[str]:
             f"costs without ({min(more):.2f} to {max(more):.2f})."
         )
         lines += ["", text]
-    ratios = [row["ratio"] for row in rows]
-    return [
-        *lines,
-        "",
-        f"Geometric mean of the ratios: **{statistics.geometric_mean(ratios):.2f}**.",
-    ]
+    return lines
 
 
 def write_table(rows: list[dict[str, Any]], rounds: int) -> Path:
@@ -555,22 +577,20 @@ def write_table(rows: list[dict[str, Any]], rounds: int) -> Path:
         f"{describe_run()}, values of 256 bytes. Medians of alternated rounds: {rounds}, and with one client "
         f"{ONE_CLIENT_ROUNDS * rounds} short ones."
     )
-    table = [COLUMNS, ("---",) * len(COLUMNS), *map(write_cells, rows)]
+    others = [row for row in rows if not is_headline(row)]
+    table = [COLUMNS, ("---",) * len(COLUMNS), *map(write_cells, others)]
     lines = [
         "# Side by side with etcd",
         "",
-        *summarise(rows, "three members as the charm deploys them", DEPLOYED),
-        "",
-        *summarise(rows, "three members without TLS and users", SUMMARY),
-        "",
+        *write_headline(rows),
         where,
         "",
-        "## All loads",
+        "## Synthetic loads",
         "",
         HOW,
     ]
     lines += [f"| {' | '.join(cells)} |" for cells in table]
-    lines += ["", *conclude(rows)]
+    lines += ["", *conclude(others)]
     path = ROOT / "benchmarks" / "results" / "side-by-side.md"
     path.write_text("\n".join(lines) + "\n")
     return path

@@ -83,6 +83,12 @@ class Process:
     secure_url: str = ""
     environment: dict[str, str] = field(default_factory=dict)
     """What is set for it beside ours."""
+    separate_http_url: str = ""
+    """Its ``--listen-client-http-urls``. With one, etcd serves only gRPC at the other URLs."""
+
+    @property
+    def http_url(self) -> str:
+        return self.separate_http_url or self.client_url
 
     def start(self) -> None:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
@@ -302,7 +308,7 @@ class Cluster:
             if member.process is None:
                 continue
             try:
-                wait_for(partial(is_healthy, member.client_url), START_TIMEOUT_S, member.name)
+                wait_for(partial(is_healthy, member.http_url), START_TIMEOUT_S, member.name)
             except TimeoutError as error:
                 raise TimeoutError(f"{error}: {member.log.read_text()[-2000:]}") from None
 
