@@ -58,7 +58,11 @@ FOUND_BY = {
 """A seed that finds each planted bug ``as_recorded``. If it no longer does, one of the first
 ``SEARCHED`` must.
 """
-FOUND_TODAY_BY = {"follower-read-before-own-commit": 99, "read-confirmed-by-any-follower": 140}
+FOUND_TODAY_BY = {
+    "age-counted-in-ticks": 1,
+    "follower-read-before-own-commit": 99,
+    "read-confirmed-by-any-follower": 140,
+}
 """The same for bugs in code that ``as_recorded`` turns off."""
 SEARCHED = 300
 TOO_RARE = {"checkpoint-under-way-ignored", "vote-request-before-fsync"}

@@ -29,6 +29,8 @@ class RaftSettings:
     """Batches of this member's own clients without a result; more are refused as overload."""
     proposal_ticks: int = 50
     """A batch without any result for this long is reported as lost (etcd: 5 s and an election)."""
+    resend_ms: int = 5000
+    """An older batch is not sent any more. This is elapsed time: a paused process counts no ticks."""
     retain_entries: int = 5000
     """Entries kept behind the durable state, so that a slow follower needs no snapshot."""
     retain_bytes: int = 64 << 20

@@ -48,11 +48,6 @@ def may_wait(kind: EntryKind, command: bytes) -> bool:
     return command[0] not in _OF_ONE_MOMENT
 
 
-def may_repeat(batch: PendingBatch) -> bool:
-    """Whether a batch may be sent again."""
-    return all(may_wait(batch.kind, command) for command in batch.commands)
-
-
 def explain_refusal(batch: PendingBatch, reason: Rejection) -> Rejection:
     """What a refusal means for the waiters: an earlier copy of the batch may still be applied."""
     is_certain = batch.copies_count <= 1 and reason is not Rejection.NO_LEADER
@@ -71,6 +66,7 @@ class Forwarding:
         "_term",
         "_to",
         "_waiting_from",
+        "now_ms",
     )
 
     def __init__(
@@ -90,6 +86,13 @@ class Forwarding:
         """The leader that pending batches went to."""
         self._waiting_from = 0
         """The sequence of the first batch that it refused or has not got; 0 if there is none."""
+        self.now_ms = 0
+        """The time of the present step."""
+
+    def may_repeat(self, batch: PendingBatch) -> bool:
+        """Whether a batch may be sent again. The clients of an old one may have made newer writes."""
+        is_fresh = self.now_ms - batch.made_ms <= self._settings.resend_ms
+        return is_fresh and all(may_wait(batch.kind, command) for command in batch.commands)
 
     def propose(
         self, kind: EntryKind, commands: Sequence[bytes], waiters: Sequence[object], tick: int
@@ -110,7 +113,7 @@ class Forwarding:
         if len(data) > ENTRY_BYTES_MAX:
             self._reject(waiters, Rejection.TOO_LARGE, "")
             return
-        batch = PendingBatch(kind, commands, data, waiters, self._term, tick)
+        batch = PendingBatch(kind, commands, data, waiters, self._term, tick, self.now_ms)
         self._proposals.add(sequence, batch)
         if must_wait:
             self._waiting_from = self._waiting_from or sequence
@@ -167,7 +170,7 @@ class Forwarding:
             return
         self._waiting_from = 0
         for sequence, batch in self._proposals.list_from(first):
-            if may_repeat(batch):
+            if self.may_repeat(batch):
                 self._send(sequence, batch)
 
     def receive_refusal(self, sender: MemberId, message: ForwardRefused) -> None:
@@ -176,7 +179,7 @@ class Forwarding:
         if batch is None or message.incarnation != self._applier.incarnation:
             return
         reason = Rejection[message.reason]
-        if reason is not Rejection.NO_LEADER or not may_repeat(batch):
+        if reason is not Rejection.NO_LEADER or not self.may_repeat(batch):
             self._fail(message.sequence, batch, reason, message.detail)
         elif sender == self._to:
             self._waiting_from = min(self._waiting_from or message.sequence, message.sequence)

@@ -30,7 +30,7 @@ from raftkv.values import EntryKind
 class PendingBatch:
     """One batch: who waits for it, since when, and in which term it was made."""
 
-    __slots__ = ("commands", "copies_count", "data", "kind", "term", "tick", "waiters")
+    __slots__ = ("commands", "copies_count", "data", "kind", "made_ms", "term", "tick", "waiters")
 
     def __init__(
         self,
@@ -40,6 +40,7 @@ class PendingBatch:
         waiters: Sequence[object],
         term: int,
         tick: int,
+        made_ms: int = 0,
     ) -> None:
         self.kind = kind
         self.commands = commands
@@ -47,6 +48,7 @@ class PendingBatch:
         self.waiters = waiters
         self.term = term
         self.tick = tick
+        self.made_ms = made_ms
         self.copies_count = 0
         """How often it was sent or appended."""
 

@@ -43,7 +43,7 @@ from raftkv.replica.effects import (
     Rejection,
     SendSnapshot,
 )
-from raftkv.replica.forwarding import Forwarding, may_repeat
+from raftkv.replica.forwarding import Forwarding
 from raftkv.replica.inputs import (
     AskLeases,
     Boot,
@@ -129,7 +129,7 @@ class Replica(ReplicaViews):
         self.member_id = boot.member_id
         self._settings = settings
         self._effects = Effects()
-        self._proposals = Proposals(self._lose, may_repeat)
+        self._proposals = Proposals(self._lose, self._may_repeat)
         self._reads = Reads(boot.incarnation)
         self._leases = Leases(lambda: machine.lessor, lease_extra_ms, boot.incarnation)
         self._transfers = Transfers(2 * settings.election_ticks)
@@ -185,14 +185,19 @@ class Replica(ReplicaViews):
         self._handlers[type(happened)](happened)
         return self._finish()
 
-    def step_many(self, inputs: Sequence[Input], *, may_defer: bool = False) -> Effects:
+    def step_many(
+        self, inputs: Sequence[Input], *, may_defer: bool = False, now_ms: int | None = None
+    ) -> Effects:
         """Take several inputs as one step: they share messages and the write to the log.
 
         Args:
             inputs: in the order in which they came.
             may_defer: a follower need not apply what is committed in this step; another one
                 without inputs follows, when its answer to the leader is on its way (ADR 18).
+            now_ms: a clock that goes on while the process is paused; None if no time has passed.
         """
+        if now_ms is not None:
+            self._forwarding.now_ms = now_ms
         handlers = self._handlers
         for happened in inputs:
             handlers[type(happened)](happened)
@@ -400,6 +405,9 @@ class Replica(ReplicaViews):
             self._reject(waiters, Rejection.REMOVED)
         else:
             self._forwarding.propose(kind, commands, waiters, self._tick)
+
+    def _may_repeat(self, batch: PendingBatch) -> bool:
+        return self._forwarding.may_repeat(batch)
 
     def _lose(self, batch: PendingBatch) -> None:
         has_left = batch.copies_count > 0

@@ -51,6 +51,7 @@ from raftkv.server.disks.needs_repair import Reason, record_reason
 from raftkv.server.failures import notify_failed
 from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
+from raftkv.server.process.steady_clock import boot_ns
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.values import NO_MEMBER, Index, MemberId, MembershipChange
@@ -163,6 +164,10 @@ class Driver:
     def tick(self, now: float) -> None:
         """Advance the replica's clock, and refuse the proposals that have waited too long."""
         self.feed(Tick(monotonic_ms()))
+        self._refuse_overdue(now)
+
+    def _refuse_overdue(self, now: float) -> None:
+        """Also due before waiting proposals are released: after a pause, that may precede the tick."""
         expired: list[object] = []
         while self._parked and self._parked[0][0] <= now:
             expired.append(self._parked.popleft()[2])
@@ -194,7 +199,9 @@ class Driver:
         outbox.hold()
         try:
             while inputs or replica.has_deferred:
-                inputs = self._carry_out(replica.step_many(inputs, may_defer=bool(inputs)))
+                now_ms = boot_ns() // 1_000_000
+                effects = replica.step_many(inputs, may_defer=bool(inputs), now_ms=now_ms)
+                inputs = self._carry_out(effects)
         except Exception as error:  # noqa: BLE001 - whatever it is, half a step is done
             self._host.fail(error)
         finally:
@@ -208,6 +215,7 @@ class Driver:
             now = self._loop.time()  # they are released at a later tick
             self._commands, self._waiters = self._held.hold(self._commands, self._waiters, now)
         elif self._held:
+            self._refuse_overdue(self._loop.time())
             self._commands, self._waiters = self._held.release(self._commands, self._waiters)
         if self._commands:
             # A standby's must not be passed on to a leader of whom these inputs bring the news.
@@ -340,6 +348,7 @@ class Driver:
         )
         self._host.note_leader()
         if self._replica.leader_id != NO_MEMBER:
+            self._refuse_overdue(self._loop.time())
             parked, self._parked = self._parked, deque()
             for _, command, waiter in parked:
                 self.propose(command, waiter)

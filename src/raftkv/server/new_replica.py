@@ -15,9 +15,11 @@ from raftkv.server.settings.config import Config
 
 def make_replica(config: Config, opened: Opened) -> Replica:
     """A replica that goes on from what the disk has."""
+    proposal_ticks = max(RaftSettings().proposal_ticks, 3 * config.election_ticks)
     settings = RaftSettings(
         election_ticks=config.election_ticks,
-        proposal_ticks=max(RaftSettings().proposal_ticks, 3 * config.election_ticks),
+        proposal_ticks=proposal_ticks,
+        resend_ms=proposal_ticks * config.heartbeat_ms,
         retain_entries=min(config.snapshot_count, 5000),
         newcomer_ticks=config.newcomer_timeout_s * 1000 // config.heartbeat_ms,
         guards_quorum=config.strict_reconfig,

@@ -4,6 +4,7 @@ import itertools
 import json
 import signal
 import threading
+import time
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -13,6 +14,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from etcdwire import messages as m
+from kvclient import Client, KvClientError
 from tests.integration.daemon.test_damage import use_release
 from tests.kit.servers import Cluster
 from tests.kit.waiting import wait_for
@@ -142,3 +144,25 @@ def test_the_next_leader_may_be_of_the_last_release(tmp_path):
                 wait_served()
             old[-1].kill()
         counters.check()
+
+
+@pytest.mark.long
+def test_a_leader_that_was_paused_does_not_resend_an_old_write(tmp_path):
+    with Cluster("raftkv", tmp_path, size=3) as cluster:
+        leader, *others = cluster.members
+        cluster.lead(leader)
+        for member in others:
+            member.kill()
+        with Client(leader.client_url, timeout_s=0.5) as client, pytest.raises(KvClientError):
+            client.put(b"k", b"old")
+        leader.process.send_signal(signal.SIGSTOP)
+        for member in others:
+            member.start()
+        time.sleep(10)  # the pause is the subject
+        with cluster.client([member.client_url for member in others]) as client:
+            client.put(b"k", b"new")
+        leader.process.send_signal(signal.SIGCONT)
+        cluster.wait_healthy()
+        with cluster.client([leader.client_url]) as client:
+            client.put(b"behind what it resends", b"")
+            assert client.get(b"k") == b"new"

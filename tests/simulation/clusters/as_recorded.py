@@ -1,6 +1,7 @@
 """Members that send the messages of release 0.2.0: nothing again to a new leader, a round for each read.
 
-Each message draws random numbers. So a seed that was recorded with such members only replays with them.
+Each message draws random numbers. So a seed that was recorded with such members only replays with them,
+and without the faults that were added later.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from raftkv.raft.roles.leader import Leader
 from raftkv.replica import forwarding
 from raftkv.replica.inputs import AskLeases
 from raftkv.replica.step import Replica
+from tests.simulation.clusters import faults
 
 _ask_leader = Replica._ask_leader
 _take_ask_leases = Replica._take_ask_leases
@@ -33,4 +35,5 @@ def as_recorded() -> Iterator[None]:
         patch.setattr(Replica, "_ask_leader", lambda *_: None)
         patch.setattr(Replica, "_take_ask_leases", _ask_once)
         patch.setattr(Leader, "is_confirmed_by", lambda *_: False)
+        patch.setattr(faults, "has_freezes", lambda _: False)
         yield

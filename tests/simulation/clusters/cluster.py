@@ -26,6 +26,7 @@ RUN = 30 * SECOND
 """Least simulated time under faults (docs: a seed is at least 30 s, 200 operations, 5 faults)."""
 OPERATIONS_MIN = 200
 FAULTS_MIN = 5
+TICK_MAX_MS = 55
 CONVERGE_WITHIN = 120 * SECOND
 LARGE_BACKLOG = 100
 """Entries that are not yet committed. Limits may be so small that each of thousands takes a round trip
@@ -85,7 +86,8 @@ class Cluster:
             retain_bytes=world.choose([500, 1 << 20]),
             hold_entries=world.choose([5, 100, 1 << 20]),
             hold_bytes=world.choose([2000, 1 << 20]),
-            proposal_ticks=world.between(15, 60),
+            proposal_ticks=(proposal_ticks := world.between(15, 60)),
+            resend_ms=(proposal_ticks + 1) * TICK_MAX_MS,
             newcomer_ticks=world.choose([20, 200, 2000]),
             guards_quorum=world.seed % 4 == 3,
         )
@@ -269,7 +271,7 @@ class Cluster:
             self._settings,
             member_id,
             disk,
-            tick=self.world.between(45, 55) * MILLISECOND,
+            tick=self.world.between(45, TICK_MAX_MS) * MILLISECOND,
             level=level,
         )
         self.members[member_id] = member

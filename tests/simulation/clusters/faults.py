@@ -19,6 +19,11 @@ FAILING_SYNCS_EVERY = 5
 """In every so many-th seed syncs fail: the others stay what they were when they were first run."""
 
 
+def has_freezes(seed: int) -> bool:
+    """Whether members are frozen in this run."""
+    return seed % 3 == 1
+
+
 class Faults:
     """Draws a fault every so often until told to stop, then heals everything."""
 
@@ -56,6 +61,8 @@ class Faults:
         ]
         if world.seed % FAILING_SYNCS_EVERY == 0:
             pairs.append((8, self._fail_sync))
+        if has_freezes(world.seed):
+            pairs.append((6, self._freeze))
         self._table = [action for weight, action in pairs for _ in range(weight)]
 
     def start(self, gap_max: int) -> None:
@@ -78,7 +85,7 @@ class Faults:
         for member in self._members.values():
             member.disk.stalled_until = 0
             member.disk.fails_next_sync = False
-            member.paused_until = 0
+            member.paused_until = member.frozen_until = 0
             if not member.is_running and not member.is_removed:
                 member.start()
         self._world.tell("all faults heal")
@@ -139,6 +146,20 @@ class Faults:
                 100 * MILLISECOND, 3 * SECOND
             )
             self._world.tell(f"member {member.member_id} is paused")
+
+    def _freeze(self) -> None:
+        """A member is cut off, takes some more writes, and then stands still with its timers."""
+        running = self._running()
+        if running:
+            member: SimulatedMember = self._world.choose(running)
+            self._isolate(member)
+            self._world.after(self._world.below(300 * MILLISECOND), self._stop_timers, member)
+
+    def _stop_timers(self, member: SimulatedMember) -> None:
+        if self.is_active:
+            until = self._world.now + self._world.between(SECOND, 10 * SECOND)
+            member.paused_until = member.frozen_until = until
+            self._world.tell(f"member {member.member_id} is frozen")
 
     def _tell_gone(self, member: SimulatedMember) -> None:
         """Some of the others see that a process has ended, some later than it is back."""

@@ -29,6 +29,7 @@ from raftkv.replica.inputs import (
 from raftkv.replica.members.levels import LEVEL
 from raftkv.replica.step import Replica
 from raftkv.values import Entry, Index, MemberId, Term
+from tests.simulation.clusters.checkers.late_writes import LateWriteChecker
 from tests.simulation.clusters.checkers.lease_safety import Grant
 from tests.simulation.clusters.disk import BackendState, Disk
 from tests.simulation.clusters.machine import Registers
@@ -81,6 +82,9 @@ class SimulatedMember:
         """Counts starts; events of an earlier life find that it is over."""
         self.is_removed = False
         self.paused_until = 0
+        self.frozen_until = 0
+        """Of a pause whose ticks are lost, as under SIGSTOP."""
+        self._late_writes = LateWriteChecker(settings.resend_ms)
         self._inbox: list[Input] = []
         self._turn_is_due = False
         self._staged: BackendState | None = None
@@ -169,16 +173,22 @@ class SimulatedMember:
         self._turn_is_due = False
         inputs, self._inbox = self._inbox, []
         replica = self.replica
-        effects = replica.step_many(inputs, may_defer=True)
+        effects = replica.step_many(inputs, may_defer=True, now_ms=self._clock_ms)
+        self._late_writes.on_step(self._clock_ms, inputs, effects)
         if self.leads:
             self.watching.newcomers.on_leaders_step(replica.term, inputs, effects)
         self._carry_out(effects)
         if replica.has_deferred and self.replica is replica:
             self._carry_out(replica.step_many(()))
 
+    @property
+    def _clock_ms(self) -> int:
+        return (self.world.now + self._clock_offset) // MILLISECOND
+
     def _tick(self, life: int) -> None:
         if life == self.life:
-            self.submit(Tick((self.world.now + self._clock_offset) // MILLISECOND))
+            if self.world.now >= self.frozen_until:
+                self.submit(Tick(self._clock_ms))
             self.world.after(self.tick, self._tick, life)
 
     # ---- effects ---------------------------------------------------------------------

@@ -25,7 +25,9 @@ from raftkv.raft.roles.read_index import ReadRequest, ReadRounds
 from raftkv.replica import step
 from raftkv.replica.applying import Applier
 from raftkv.replica.effects import Effects
+from raftkv.replica.forwarding import Forwarding, may_wait
 from raftkv.replica.leases import _Grants
+from raftkv.replica.proposals import PendingBatch
 from raftkv.replica.state.sessions import Sessions
 from raftkv.values import Entry, EntryKind, HardState, Index, MemberId, Term
 
@@ -185,7 +187,12 @@ def _forget_answer(*_: object) -> None:
     pass
 
 
+def _repeat_at_any_age(_: Forwarding, batch: PendingBatch) -> bool:
+    return all(may_wait(batch.kind, command) for command in batch.commands)
+
+
 _REPLACEMENTS: dict[str, list[Replacement]] = {
+    "age-counted-in-ticks": [(Forwarding, "may_repeat", _repeat_at_any_age)],
     "vote-not-persisted": [],
     "term-not-persisted": [],
     "torn-writes": [(RaftCore, "__init__", _trust_torn_commit)],

@@ -43,7 +43,8 @@ class Lag(NamedTuple):
 NO_LAG: Final = Lag(0, 0)
 
 
-def _boot_ns() -> int:
+def boot_ns() -> int:
+    """A clock that is never set, and goes on while the machine sleeps."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
@@ -56,7 +57,7 @@ class SteadyClock:
     def __init__(
         self,
         wall_ns: Callable[[], int] = time.time_ns,
-        steady_ns: Callable[[], int] = _boot_ns,
+        steady_ns: Callable[[], int] = boot_ns,
         *,
         known_ms: int = 0,
         lag: Lag = NO_LAG,
