@@ -70,10 +70,21 @@ class Checksums:
         if row is not None and _is_current(row, tables):
             stored = dict(zip(schema.REPLICATED, _SUM.iter_unpack(row[_HEAD.size :]), strict=True))
             unknown = (table for table, (is_known, _) in stored.items() if not is_known)
-            return cls({table: total for table, (_, total) in stored.items()}, unknown)
+            checksums = cls({table: total for table, (_, total) in stored.items()}, unknown)
+            checksums._adopt_first_chain(tables)
+            return checksums
         sums: dict[Table, int] = dict.fromkeys(schema.REPLICATED, 0)
         sums[Table.META] = sum_rows(Table.META, tables.scan(Table.META))
         return cls(sums, (one for one in sums if one is not Table.META and tables.count(one)))
+
+    def _adopt_first_chain(self, tables: Tables) -> None:
+        """A restored store has no chain. Every release adds that row, even if it applies no entry."""
+        chain = bytes(8) + (tables.get(Table.META, schema.META_APPLIED_INDEX) or b"")
+        if tables.get(Table.META, schema.META_CHAIN) == chain:
+            added = [(schema.META_CHAIN, chain)]
+            total = sum_rows(Table.META, tables.scan(Table.META))
+            if self.find_difference(Table.META, total) == sum_rows(Table.META, added):
+                self.add(Table.META, added)
 
     def copy(self) -> Checksums:
         return Checksums(self._sums, self.unknown)

@@ -10,6 +10,7 @@ from kvclient import Unavailable
 from raftkv.backend.schema import Table
 from raftkv.server.disks.snapshots.writers import Writer
 from raftkv.snapshot.export import reading
+from raftkvctl.__main__ import run
 from tests.integration.daemon.test_lost_disks import is_stored, read_reason, start_refused
 from tests.kit.releases import unpack_release
 from tests.kit.servers import SOURCES, Cluster
@@ -250,6 +251,35 @@ def test_a_rollback_without_any_entry_raises_no_alarm(tmp_path):
             member.sources = sources
             member.start()
             cluster.wait_healthy()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bump", [[], ["--bump-revision=1000", "--mark-compacted"]])
+def test_a_rollback_of_a_restored_member_without_a_quorum_raises_no_alarm(tmp_path, bump):
+    release, saved = use_release(tmp_path), str(tmp_path / "saved.db")
+    with Cluster("raftkv", tmp_path, size=2) as cluster:
+        write_everything(cluster, 0)
+        assert run(["--endpoints", cluster.endpoints[0], "snapshot", "save", saved]) == 0
+        cluster.kill()
+        founders = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members)
+        for member in cluster.members:
+            shutil.rmtree(tmp_path / member.name)
+            flags = [
+                f"--name={member.name}", f"--data-dir={tmp_path / member.name}",
+                f"--initial-cluster={founders}", f"--initial-advertise-peer-urls={member.peer_url}",
+            ]  # fmt: skip
+            assert run(["snapshot", "restore", saved, *flags, *bump]) == 0
+        member.sources = release
+        member.log.write_text("")
+        member.start()
+        wait_logged(member, "starting member")
+        assert member.stop() == 0
+        member.sources = SOURCES
+        cluster.start_members()
+        with cluster.client([member.client_url]) as client:
+            assert client.get(b"k1") == b"0"
+        member.stop()
+        assert Writer("check", store_of(member)).run() == b"{}\n"
 
 
 @pytest.mark.long

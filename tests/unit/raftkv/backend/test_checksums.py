@@ -84,6 +84,16 @@ def test_a_snapshot_of_an_older_release_gets_checksums(store, spool):
     assert check(store / "unpacked") == {}
 
 
+def test_an_older_release_may_begin_the_chain_and_change_nothing_else(store):
+    write_without_checksums(store, [(Table.META, schema.META_CHAIN, bytes(8) + number(5))])
+    assert check(store) == {}
+    write(store, [])
+    assert check(store) == {}
+    write_without_checksums(store, [(Table.META, number(1), b"goof")])
+    with pytest.raises(CorruptionError, match="metadata"):
+        check(store)
+
+
 def test_an_applied_index_that_fell_is_damage(store):
     write_without_checksums(store, [(Table.META, schema.META_APPLIED_INDEX, number(4))])
     with pytest.raises(CorruptionError, match="metadata"):
