@@ -61,7 +61,7 @@ def command_of(engine: str) -> list[str] | None:
     """How to start ``raftkv``, ``etcd`` (of PATH) or ``newest`` (etcd); None where it is not to be had."""
     if engine == "raftkv":
         # To run any test with them.
-        names = {"SHRUNKEN_LIMITS", "ROWS_IN_MEMORY", "BACKLOG_BYTES", "CHANGES_MAX"}
+        names = {"SHRUNKEN_LIMITS", "ROWS_IN_MEMORY", "BACKLOG_BYTES", "CHANGES_MAX", "RECENT_MS"}
         is_shrunken = not names.isdisjoint(os.environ)
         return [sys.executable, "-m", "tests.kit.shrunken_daemon" if is_shrunken else "raftkv"]
     path = shutil.which("etcd", path=NEWEST if engine == "newest" else None)

@@ -1,7 +1,7 @@
 """``raftkvd`` with other limits than usual: ``python -m tests.kit.shrunken_daemon FLAG...``.
 
-SHRUNKEN_LIMITS is a seed from which all are drawn; ROWS_IN_MEMORY, BACKLOG_BYTES and CHANGES_MAX (of a
-revision that a watch brings) are those limits alone.
+SHRUNKEN_LIMITS is a seed from which all are drawn; ROWS_IN_MEMORY, BACKLOG_BYTES, RECENT_MS and CHANGES_MAX
+(of a revision that a watch brings) are those limits alone.
 """
 
 from __future__ import annotations
@@ -34,6 +34,9 @@ if __name__ == "__main__":
     if "BACKLOG_BYTES" in os.environ:
         threads = import_module("raftkv.server.disks.threads")
         threads.BACKLOG_BYTES = int(os.environ["BACKLOG_BYTES"])
+    if "RECENT_MS" in os.environ:
+        early = import_module("raftkv.store.upkeep.early_compaction")
+        early.RECENT_MS = int(os.environ["RECENT_MS"])
     if "CHANGES_MAX" in os.environ:
         for name in ("rows", "events"):
             import_module(f"etcdwire.changes.{name}").CHANGES_MAX = int(os.environ["CHANGES_MAX"])

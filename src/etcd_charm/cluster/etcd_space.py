@@ -13,6 +13,10 @@ from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace, 
 
 COMPACT_PERCENT: Final = 70
 """Of the quota, in use. The rest takes the writes that arrive until the next hook."""
+FORECAST_FACTOR: Final = 6
+"""Writes are at risk if so many times the last five minutes' growth would fill the quota."""
+URGENT_PERCENT: Final = 95
+"""The last level that triggers a hook before etcd refuses writes."""
 PROGRESS_PERCENT: Final = 2
 """A compaction that frees less of the quota shows that the data is live."""
 RETRY_PERCENT: Final = 10
@@ -38,11 +42,13 @@ def decide_space(facts: Facts) -> Step | None:
         return None
     if not _is_calm(facts, view):
         return None
-    if step := _decide_compaction(facts, view) or _decide_defragmentation(facts, view):
+    if not view.alarms:
+        return _decide_compaction(facts, view) or _decide_defragmentation(facts, view)
+    if step := _decide_defragmentation(facts, view):  # first, because it costs no history
         return step
     largest = max(member.db_size_bytes for member in view.members)
     has_room = largest * 100 < facts.settings.quota_bytes * DISARM_PERCENT
-    return DisarmNoSpace() if view.alarms and has_room else None
+    return DisarmNoSpace() if has_room else _decide_compaction(facts, view)
 
 
 def _is_calm(facts: Facts, view: ClusterView) -> bool:
@@ -62,6 +68,7 @@ def _is_calm(facts: Facts, view: ClusterView) -> bool:
 def _decide_compaction(facts: Facts, view: ClusterView) -> CompactHistory | None:
     """Drop the older half of the history, which spares what watchers and the archiver still need.
 
+    Nothing goes unless writes are at risk, and the last five minutes stay until a refusal is imminent.
     etcd does not tell how much of its data is history, so only the result shows whether that helps.
     """
     usage, percent = facts.engine.usage, facts.settings.quota_bytes // 100
@@ -76,7 +83,15 @@ def _decide_compaction(facts: Facts, view: ClusterView) -> CompactHistory | None
     if was_futile and not view.alarms:
         return None
     revision = view.revision if was_futile else view.revision - history // 2
-    return CompactHistory(revision, in_use)
+    if not view.alarms:
+        left, growth = facts.settings.quota_bytes - in_use, usage.recent_growth_bytes
+        if growth * FORECAST_FACTOR < left:
+            return None
+        if growth < left or in_use < URGENT_PERCENT * percent:
+            revision = min(revision, usage.settled_revision)
+    return (
+        CompactHistory(revision, in_use) if revision > max(usage.compacted_revision, 1) else None
+    )
 
 
 def _decide_defragmentation(facts: Facts, view: ClusterView) -> Defragment | None:

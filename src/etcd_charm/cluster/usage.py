@@ -36,6 +36,10 @@ class Usage:
     early_compaction: EarlyCompaction = EarlyCompaction()
     upkeep_failed_s: int = 0
     """When a compaction or defragmentation by this unit last failed."""
+    settled_revision: int = 0
+    """The latest revision that etcd is known to have had five minutes ago; 0 if there is none."""
+    recent_growth_bytes: int = 0
+    """Since the database was smallest after that revision."""
 
 
 def add_sample(samples: Mapping[int, int], now_s: int, live_bytes: int) -> dict[int, int]:

@@ -14,6 +14,8 @@ from etcd_charm.workload.member_metrics import read_gauge
 
 SHORT_HISTORY_S: Final = 3600
 """How long the status mentions an early compaction by the charm: the default retention."""
+RECENT_S: Final = 300
+"""Time to finish a paged list or to revert a mistake, as in raftkvd."""
 
 
 def measure(file: StateStore, metrics: bytes) -> Usage:
@@ -25,8 +27,16 @@ def measure(file: StateStore, metrics: bytes) -> Usage:
     )
     known = {int(at_s): size for at_s, size in memory.live_sizes.items()}
     samples = add_sample(known, now_s, live_bytes) if live_bytes else known
+    revision = read_gauge(metrics, "etcd_debugging_mvcc_current_revision")
+    revisions = {at_s: one for at_s, one in memory.revisions.items() if int(at_s) in samples}
     if samples != known:
-        file.note(live_sizes={str(at_s): size for at_s, size in samples.items()})
+        if now_s in samples and memory.engine == "etcd":
+            revisions[str(now_s)] = revision
+        sizes = {str(at_s): size for at_s, size in samples.items()}
+        file.note(live_sizes=sizes, revisions=revisions)
+    settled_s = max((at_s for at_s in samples if now_s - at_s >= RECENT_S), default=0)
+    settled = revisions.get(str(settled_s), 0)
+    smallest = min((size for at_s, size in samples.items() if at_s >= settled_s), default=0)
     was_compacted = 0 <= now_s - memory.compacted_s < SHORT_HISTORY_S
     return Usage(
         live_bytes=live_bytes,
@@ -35,6 +45,8 @@ def measure(file: StateStore, metrics: bytes) -> Usage:
         compacted_revision=max(0, read_gauge(metrics, "etcd_debugging_mvcc_compact_revision")),
         early_compaction=EarlyCompaction(memory.compacted_s, memory.compacted_from_bytes),
         upkeep_failed_s=memory.upkeep_failed_s,
+        settled_revision=settled if settled <= revision else 0,  # else it was restored
+        recent_growth_bytes=max(live_bytes - smallest, 0),
     )
 
 

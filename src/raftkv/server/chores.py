@@ -181,9 +181,7 @@ class Chores:
             return
         mine = (host.member_id, AlarmType.NOSPACE) in host.machine.alarms.active
         used, quota = host.used_bytes(), host.limits.quota_bytes
-        if (not mine and Mode.OVER_QUOTA in host.mode) or (
-            mine and used * 100 < quota * CLEAR_PERCENT
-        ):
+        if self._has_room() if mine else Mode.OVER_QUOTA in host.mode:
             _LOG.warning(
                 "%s alarm NOSPACE: %d of %d bytes are in use", "ending" if mine else "raising",
                 used, quota,
@@ -192,6 +190,14 @@ class Chores:
                 CommandKind.MEMBER_ALARM, host.member_id, AlarmType.NOSPACE, is_raised=not mine
             )
             self._propose("quota", command)
+
+    def _has_room(self) -> bool:
+        """A standby needs no margin: only its primary could make one, and that may have no alarm."""
+        host = self._host
+        quota = host.limits.quota_bytes
+        if host.machine.standby.phase == Phase.FOLLOWING:
+            return Mode.OVER_QUOTA not in host.mode and host.live_bytes() < quota
+        return host.used_bytes() * 100 < quota * CLEAR_PERCENT
 
     def _end_alarms_of_removed(self) -> None:
         """As leader, end the alarms of members that were removed: they no longer can."""

@@ -20,7 +20,7 @@ from raftkv.server.chores import CLEAR_PERCENT, monotonic_ms
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.peers.peers import Peers
 from raftkv.server.settings.config import Config
-from raftkv.store.upkeep.early_compaction import Retention, choose_revision
+from raftkv.store.upkeep.early_compaction import RecentWrites, Retention, choose_revision
 from raftkv.store.upkeep.history_size import HistorySize
 from raftkv.values import NO_MEMBER, MemberId
 
@@ -56,6 +56,7 @@ class Quota:
         host = self._host
         self._history = HistorySize(host.machine.kv)
         self._retention = Retention(host.config.compaction_mode, host.config.compaction_retention)
+        self._recent = RecentWrites()
         self.live_bytes = host.used_bytes()
         """About what a compaction of all history would leave."""
         self._has_settled = self._is_live_beyond = False
@@ -66,20 +67,20 @@ class Quota:
         self._note_at_ms = 0
 
     @property
-    def _may_compact(self) -> bool:
+    def _is_on(self) -> bool:
         config = self._host.config
-        is_on = config.early_compaction and config.compaction_retention > 0
-        return is_on and self._host.machine.standby.phase == Phase.PRIMARY
+        return config.early_compaction and config.compaction_retention > 0
 
     @property
     def is_exceeded(self) -> bool:
-        """Whether more is in use than the quota allows, and no early compaction is about to end that."""
+        """Whether more is in use than the quota allows, and no early compaction is about to end that.
+
+        A standby gets that compaction from its primary, or makes it as soon as it is promoted.
+        """
         quota = self._host.limits.quota_bytes
         excess = self._host.used_bytes() - quota
         return excess > 0 and (
-            self._is_live_beyond
-            or not self._may_compact
-            or excess > max(quota, OVERDRAFT_BYTES_MIN)
+            self._is_live_beyond or not self._is_on or excess > max(quota, OVERDRAFT_BYTES_MIN)
         )
 
     @property
@@ -102,6 +103,7 @@ class Quota:
             self.live_bytes = host.used_bytes()
             return
         self._retention.follow(now_ms, host.machine.kv.revision)
+        self._recent.follow(now_ms, host.store.files.committed_revision, host.used_bytes())
         if now_ms >= self._note_at_ms:
             self._note_at_ms = now_ms + NOTE_EVERY_MS
             self._needed = {peer: one for peer, one in self._needed.items() if one[1] > now_ms}
@@ -110,7 +112,7 @@ class Quota:
             if note != _NO_NOTE:
                 host.peers.tell_history(note)
         is_pressed = host.used_bytes() * 100 >= host.limits.quota_bytes * PRESSURE_PERCENT
-        if not (is_pressed and self._may_compact):
+        if not (is_pressed and self._is_on):
             self._measure(CALM_SLICE_S)
         elif not self._is_measuring:
             self._is_measuring = True
@@ -134,10 +136,11 @@ class Quota:
         """Measure one slice and decide; return whether more is to be measured."""
         host = self._host
         self._is_measuring = False
-        if not self._history.is_of(host.machine.kv) or not self._may_compact:
+        if not self._history.is_of(host.machine.kv) or not self._is_on:
             return False
         self._is_measuring = not self._measure(PRESSED_SLICE_S)
-        if host.store.flushing.has_forgotten_all and host.leader_id != NO_MEMBER:
+        is_primary = host.machine.standby.phase == Phase.PRIMARY
+        if is_primary and host.store.flushing.has_forgotten_all and host.leader_id != NO_MEMBER:
             self._compact()
         return self._is_measuring
 
@@ -145,14 +148,14 @@ class Quota:
         host = self._host
         used, quota = host.used_bytes(), host.limits.quota_bytes
         limit = quota * CLEAR_PERCENT // 100 if host.machine.alarms.is_full else quota
-        if self._is_proposing or not choose_revision(self._history, used, limit, 0):
+        if self._is_proposing or not choose_revision(self._history, used, limit, 0, self._recent):
             return
         compacted = host.machine.kv.compact_revision
         elsewhere = [
             revision for revision, _ in self._needed.values() if revision >= max(compacted, 1)
         ]
         needed = min([*self._list_needed_here(), *elsewhere], default=0)
-        revision = choose_revision(self._history, used, limit, needed)
+        revision = choose_revision(self._history, used, limit, needed, self._recent)
         if revision <= compacted:
             return
 

@@ -52,3 +52,8 @@ class Feed:
                     found.append(piece)
                     size_bytes -= len(piece)
         return found
+
+    def find_next(self, start_revision: int, pieces_count: int) -> int:
+        """Return the first revision behind the pieces that ``read`` has just returned."""
+        firsts = [*self._pieces, self._closed + 1]
+        return firsts[firsts.index(start_revision) + pieces_count]

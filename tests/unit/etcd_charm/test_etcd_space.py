@@ -9,12 +9,15 @@ from etcd_charm.cluster.facts import MemberId
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.cluster.steps import CompactHistory, Defragment, DisarmNoSpace
 from etcd_charm.cluster.usage import EarlyCompaction, Usage
+from etcd_charm.workload.machine.state import StateStore
+from etcd_charm.workload.space import measure
 from tests.kit.charm_facts import change_facts
 from tests.unit.etcd_charm.test_decisions import facts, member, view
 
 MIB = 1 << 20
 NOW = 10**6
 FULL = ("NOSPACE at etcd0",)
+GROWING = Usage(compacted_revision=200, settled_revision=900, recent_growth_bytes=60 * MIB)
 
 
 def cluster(*sizes, alarms=(), usage=None, **settings):
@@ -30,14 +33,52 @@ def cluster(*sizes, alarms=(), usage=None, **settings):
         settings=Settings(engine="etcd", quota_bytes=1000 * MIB, **settings),
         view=view(*members, revision=1000, alarms=alarms),
     )
-    return replace(
-        known, engine=replace(known.engine, usage=usage or Usage(compacted_revision=200))
-    )
+    return replace(known, engine=replace(known.engine, usage=usage or GROWING))
 
 
 def test_compacts_the_older_half_for_the_fullest_member():
     assert decide_space(cluster((600, 600), (690, 690))) is None
     assert decide_space(cluster((600, 600), (710, 710))) == CompactHistory(600, 710 * MIB)
+
+
+@pytest.mark.parametrize("size", [780, 980])
+def test_keeps_deleted_keys_while_no_write_is_at_risk(size):
+    idle = replace(GROWING, settled_revision=1000, recent_growth_bytes=0)
+    assert decide_space(cluster((size, size), usage=idle)) is None
+
+
+def test_keeps_the_last_five_minutes_until_a_refusal_is_imminent():
+    recent, unknown = (replace(GROWING, settled_revision=one) for one in (300, 0))
+    assert decide_space(cluster((940, 940), usage=recent)).revision == 300
+    assert decide_space(cluster((940, 940), usage=unknown)) is None
+    assert decide_space(cluster((960, 960), usage=recent)).revision == 600
+    slow = replace(recent, recent_growth_bytes=10 * MIB)
+    assert decide_space(cluster((960, 960), usage=slow)).revision == 300
+
+
+def test_an_alarm_costs_history_only_if_nothing_else_ends_it():
+    assert decide_space(cluster((1000, 780), alarms=FULL)) == Defragment(MemberId(100))
+    assert decide_space(cluster((780, 780), alarms=FULL)) == DisarmNoSpace()
+    assert decide_space(cluster((1000, 990), alarms=FULL, usage=Usage())).revision == 500
+
+
+def test_remembers_what_the_last_five_minutes_wrote(tmp_path, monkeypatch):
+    StateStore(tmp_path / "state").change(engine="etcd")
+
+    def look(after_s, revision, size):
+        monkeypatch.setattr("time.time", lambda: NOW + after_s)
+        page = (
+            f"etcd_mvcc_db_total_size_in_use_in_bytes {size}\n"
+            f"etcd_debugging_mvcc_current_revision {revision}\n"
+        )
+        usage = measure(StateStore(tmp_path / "state"), page.encode())
+        return usage.settled_revision, usage.recent_growth_bytes
+
+    assert look(0, 10, 100) == (0, 0)
+    assert look(299, 20, 700) == (0, 600)
+    assert look(300, 20, 700) == (10, 600)
+    assert look(600, 20, 700) == (20, 0)
+    assert look(610, 5, 50) == (0, 0), "after a restore"
 
 
 @pytest.mark.parametrize("off", [{"early_compaction": False}, {"compaction_retention": "0"}])
@@ -46,10 +87,12 @@ def test_keeps_history_that_the_operator_wants(off):
 
 
 def test_stops_compacting_live_data_until_writes_are_refused():
-    tried = Usage(compacted_revision=600, early_compaction=EarlyCompaction(NOW - 5, 850 * MIB))
+    tried = replace(
+        GROWING, compacted_revision=600, early_compaction=EarlyCompaction(NOW - 5, 850 * MIB)
+    )
     assert decide_space(cluster((850, 845), usage=tried)) is None
     assert decide_space(cluster((850, 800), usage=tried)).revision == 800
-    assert decide_space(cluster((850, 845), usage=tried, alarms=FULL)).revision == 1000
+    assert decide_space(cluster((910, 845), usage=tried, alarms=FULL)).revision == 1000
 
 
 @pytest.mark.parametrize(

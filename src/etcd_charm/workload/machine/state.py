@@ -130,6 +130,8 @@ class UnitState:
     sync_measured_s: int = 0
     live_sizes: dict[str, int] = field(default_factory=dict)
     """The last hour's sizes of the live data, by Unix time."""
+    revisions: dict[str, int] = field(default_factory=dict)
+    """etcd's revisions at the same times."""
     compacted_s: int = 0
     compacted_from_bytes: int = 0
     upkeep_failed_s: int = 0

@@ -170,11 +170,16 @@ def _send_changes(host: Host, call: Call, start_revision: int) -> None:
     if machine.feed is None:
         machine.feed = Feed(machine.kv.revision)
     pieces = machine.feed.read(start_revision, limits.CHANGES_BYTES)
-    if not pieces:  # the feed may have what is compacted, the store has not
+    if pieces:
+        next_revision = machine.feed.find_next(start_revision, len(pieces))
+    else:  # the feed may have what is compacted, the store has not
         if start_revision < machine.kv.compact_revision:
             call.fail(COMPACTED)
             return
-        pieces = [encode_rows(_take_revisions(machine.kv.history(start_revision)))]
+        rows = _take_revisions(machine.kv.history(start_revision))
+        pieces = [encode_rows(rows)]
+        next_revision = revision_of(rows[-1]) + 1 if rows else start_revision
+    host.change_readers.note_answer(start_revision, next_revision)
     size = sum(map(len, pieces))
     state = machine.standby
     is_settled = state.phase in (Phase.PRIMARY, Phase.FOLLOWING)  # else the number is no copy's

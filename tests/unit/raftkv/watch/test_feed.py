@@ -19,7 +19,11 @@ def write(store: KeyValueStore, feed: Feed, *sizes: int) -> bool:
 
 
 def read(feed: Feed, start_revision: int, size_bytes: int = 1 << 30) -> list[tuple[int, bytes]]:
-    return list(decode_rows(b"".join(feed.read(start_revision, size_bytes))))
+    pieces = feed.read(start_revision, size_bytes)
+    rows = list(decode_rows(b"".join(pieces)))
+    if rows:
+        assert feed.find_next(start_revision, len(pieces)) == revision_of(rows[-1]) + 1
+    return rows
 
 
 def test_two_readers_get_what_the_store_has() -> None:
