@@ -77,18 +77,18 @@ class PlainMachine(Container):
             raise MachineGone(f"machine {self.name} is down") from None
         return process
 
-    def _kill_runs(self) -> None:
+    def _kill_runs(self, kill=os.killpg) -> None:
         """Kill what an earlier agent has left running, as the real one does by name."""
         with suppress(FileNotFoundError):
             lines = self._runs.read_text().split()
             self._runs.unlink()
             for line in lines:
                 with suppress(ProcessLookupError, PermissionError):
-                    os.killpg(int(line), signal.SIGKILL)
+                    kill(int(line), signal.SIGKILL)
 
-    def kill_unit(self, unit: str) -> None:
+    def kill_unit(self, unit: str, *, spares_children: bool = False) -> None:
         del unit
-        self._kill_runs()
+        self._kill_runs(os.kill if spares_children else os.killpg)
 
     def wait_gone(self, timeout: float | None) -> bool:
         return self._gone.wait(timeout)

@@ -247,9 +247,10 @@ class Container:
             cwd="/",
         )
 
-    def kill_unit(self, unit: str) -> None:
-        """Kill what runs in a transient unit."""
-        self.call(["systemctl", "kill", "-s", "KILL", unit], check=False)
+    def kill_unit(self, unit: str, *, spares_children: bool = False) -> None:
+        """Kill what runs in a transient unit, or only its main process."""
+        whom = f"--kill-who={'main' if spares_children else 'all'}"
+        self.call(["systemctl", "kill", whom, "-s", "KILL", unit], check=False)
 
     def wait_gone(self, timeout: float | None) -> bool:
         """Wait until the supervisor has ended."""

@@ -326,7 +326,7 @@ class TaskWork:
             set_agent(agent.unit, "executing", f"running action {name}", agent.book.now())
             kind = "exec" if task.command else "action"
             context = make_context(agent, kind, name, task=task)
-        command = ["/bin/bash", "-c", task.command] if task.command else program(
+        command = _in_shell(task.command) if task.command else program(
             agent, "actions", task.name
         )  # fmt: skip
         if command is None:
@@ -361,8 +361,8 @@ class TaskWork:
                 context.remote_unit = remote_unit
                 context.remote_app = context.counterpart(found)
             set_agent(agent.unit, "executing", "running commands", agent.book.now())
-        outcome = execute(agent, context, ["/bin/bash", "-c", script], _quiet)
-        if outcome.code == 0:
+        outcome = execute(agent, context, _in_shell(script), _quiet)
+        if _commits(outcome, is_command=True):
             try:
                 flush_secrets(context)
                 with agent.book.change():
@@ -374,12 +374,22 @@ class TaskWork:
         return Answer(outcome.code, outcome.stdout, outcome.stderr)
 
 
+def _in_shell(script: str) -> list[str]:
+    """Juju runs commands from a file, so the shell outlives the last one. `bash -c` would become it."""
+    return ["/bin/bash", "-c", f"{script}\n\nexit"]
+
+
+def _commits(outcome: Outcome, *, is_command: bool) -> bool:
+    """Whether a run's writes count. Those of a command do whatever its exit status."""
+    return not outcome.code or (is_command and not outcome.killed and not outcome.lost)
+
+
 def finish_task(context: HookContext, task: Task, outcome: Outcome, message: str) -> None:
     """Flush what an action asked for and record how it ended."""
     code, stderr = outcome.code, outcome.stderr
     failed = bool(message) or context.failure is not None
     message = message or context.failure or ""
-    if not outcome.code:
+    if _commits(outcome, is_command=bool(task.command)):
         try:
             flush_secrets(context)
             with context.book.change():

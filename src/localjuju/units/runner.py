@@ -15,6 +15,7 @@ from localjuju.machines.nspawn import Container
 
 DRAIN_SECONDS = 0.2  # for output of processes that a hook left behind with its pipes
 KILL_AGAIN_SECONDS = 0.1
+KILLED_CODE = 255  # systemd-run's, if a signal ended the process
 OUTPUT_BYTES_MAX = 16 << 20
 
 
@@ -28,6 +29,8 @@ class Outcome:
     lost: bool = False
     """The machine went away under it."""
     timed_out: bool = False
+    killed: bool = False
+    """A signal ended it."""
 
 
 LinesSink = Callable[[str, str], None]
@@ -41,13 +44,15 @@ class Run:
         self._container = container
         self._unit = unit
         self._killed = threading.Event()
+        self._spares_children = False
         self._process: subprocess.Popen[bytes] | None = None
 
-    def kill(self) -> None:
-        """Kill it and what it started, also when it has not begun yet.
+    def kill(self, *, spares_children: bool = False) -> None:
+        """Kill it, by default with what it started, also when it has not begun yet.
 
         What runs already is dead when this returns: who called may be that very process.
         """
+        self._spares_children = spares_children
         self._killed.set()
         if self._process is not None:
             self._kill_once()
@@ -55,7 +60,7 @@ class Run:
 
     def _kill_once(self) -> None:
         with suppress(MachineGone, OSError):
-            self._container.kill_unit(self._unit)
+            self._container.kill_unit(self._unit, spares_children=self._spares_children)
 
     def _insist(self, process: subprocess.Popen[bytes]) -> None:
         """Kill until it is gone: systemd may not know of the unit yet that was just asked for."""
@@ -99,6 +104,7 @@ class Run:
             bytes(collected["stdout"]),
             bytes(collected["stderr"]),
             lost=lost,
+            killed=code < 0 or code == KILLED_CODE,
             timed_out=timer is not None and self._killed.is_set(),
         )
 

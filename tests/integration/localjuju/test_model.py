@@ -154,6 +154,18 @@ def test_juju_exec_on_the_machine_waits_for_its_turn(juju: jubilant.Juju) -> Non
     assert out.splitlines()[1] == "/var/lib/juju/agents/unit-sprout-1/charm"
 
 
+@pytest.mark.parametrize(
+    ("end", "is_committed"),
+    [("exit 3", True), ("perl -e kill\\ 9,\\$\\$", True), ("exec perl -e kill\\ 9,\\$\\$", False)],
+)
+def test_a_command_commits_its_writes_unless_its_shell_is_killed(juju, end, is_committed):
+    juju.exec("state-set word=before", unit="sprout/1")
+    with pytest.raises(jubilant.CLIError):
+        juju.ssh("root@sprout/1", "juju-exec", "sprout/1", f"'state-set word=after; {end}'")
+    word = juju.exec("state-get word", unit="sprout/1").stdout.strip()
+    assert word == ("after" if is_committed else "before")
+
+
 def test_failing_hook_is_an_error_until_resolved(juju: jubilant.Juju) -> None:
     juju.config("sprout", {"word": "fail"})
     juju.wait(lambda status: jubilant.all_error(status, "sprout"), delay=0.1)

@@ -164,7 +164,7 @@ def cancel_task(session: Session) -> int:
         agent = host.agents.get(task.receiver)
         run = agent.current if agent is not None else None
         if status == "aborting" and run is not None:
-            run.kill()
+            run.kill(spares_children=not task.command)  # Juju kills only an action's own process
         when = plain_time(completed, utc=True).replace("T", " ") or "n/a"
         cancelled.append({
             "action": task.name or "juju-exec", "completed at": when, "id": task.id,

@@ -206,6 +206,19 @@ def test_a_task_is_cancelled_at_whatever_moment(lab: Lab) -> None:
         assert lab.records.tasks[number].status == "aborted"
 
 
+def test_cancelling_an_action_spares_its_children(lab: Lab, tmp_path: Path) -> None:
+    file = tmp_path / "child"
+    deploy(lab, order=f'[ "$name" != wait ] || {{ sleep 1000 & echo $! >{file}; }}')
+    lab("run", "--background", "barge/0", "wait")
+    wait_for(lambda: file.exists() and file.read_text(), 10, "the action starts a child")
+    number, child = max(lab.records.tasks, key=int), int(file.read_text())
+    lab("cancel-task", number)
+    lab.wait(lambda records: records.tasks[number].status == "aborted")
+    command = Path(f"/proc/{child}/cmdline").read_bytes()  # that of a zombie is empty
+    os.kill(child, signal.SIGKILL)
+    assert command
+
+
 def test_a_charm_that_floods_its_log(lab: Lab) -> None:
     deploy(lab, order='[ "$name" != install ] || yes flood | head -c 600000')
     log = lab.host().folder / "debug.log"

@@ -28,7 +28,7 @@ class OneProcess:
         )
         return self.process
 
-    def kill_unit(self, unit: str) -> None:
+    def kill_unit(self, unit: str, *, spares_children: bool) -> None:
         del unit
         self.asked += 1
         if self.process is not None and self.asked > 1:
