@@ -13,7 +13,9 @@ ASK_COMPLETION: Final = "__complete"
 Commands = argparse._SubParsersAction  # noqa: SLF001 - argparse has no public name for it
 # All our texts are English. Each parser would look through the disk for translations of three others.
 argparse._ = str  # type: ignore[attr-defined]
-_NEWER: Final = frozenset({"audit", "ls", "replay", "revert", "standby", "top", "usage"})
+_NEWER: Final = frozenset(
+    {"audit", "ls", "replay", "revert", "salvage", "standby", "top", "usage"}
+)
 """These take no abbreviation from an older command: ``au`` still means ``auth``."""
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})

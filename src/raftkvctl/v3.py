@@ -7,6 +7,7 @@ import contextlib
 import io
 import sys
 from collections.abc import Callable
+from dataclasses import asdict
 from importlib import import_module
 from pathlib import Path
 from typing import Final, cast
@@ -48,12 +49,19 @@ MODULES: Final = {
     "completion": ("completion",),
 }
 """The commands that other modules declare."""
-OWN: Final = ("put", "get", "del", "txn", "compaction", "options", "inspect", "version")
+OWN: Final = ("put", "get", "del", "txn", "compaction", "options", "inspect", "salvage", "version")
 GROUPS: Final = {
     "keys": ("put", "get", "ls", "del", "txn", "watch", "history", "revert", "export", "import"),
     "coordination": ("lease", "lock", "elect"),
     "cluster": ("member", "endpoint", "move-leader", "alarm", "compaction", "defrag", "downgrade"),
-    "backup and replication": ("snapshot", "archive", "hashkv", "standby", "make-mirror"),
+    "backup and replication": (
+        "snapshot",
+        "archive",
+        "salvage",
+        "hashkv",
+        "standby",
+        "make-mirror",
+    ),
     "access control": ("auth", "user", "role"),
     "diagnostics": ("diagnose", "top", "usage", "audit", "check", "inspect"),
     "this program": ("version", "options", "completion"),
@@ -103,6 +111,14 @@ def _add_own_commands(
     command = add(
         "inspect", _inspect, "print the state of a stopped member's data directory as JSON"
     )
+    _add_directories(command)
+    command = add("salvage", _salvage, "save a damaged member's current keys as a snapshot")
+    _add_directories(command)
+    command.add_argument("file", type=Path)
+    add("version", _version, "print the raftkvctl version and the API version")
+
+
+def _add_directories(command: argparse.ArgumentParser) -> None:
     command.add_argument("data_dir", type=Path)
     command.add_argument(
         "--wal-dir",
@@ -110,7 +126,6 @@ def _add_own_commands(
         default=None,
         help="directory of the write-ahead log, if the log is outside the data directory",
     )
-    add("version", _version, "print the raftkvctl version and the API version")
 
 
 def _put(options: Options, arguments: argparse.Namespace) -> int:
@@ -244,6 +259,21 @@ def _inspect(options: Options, arguments: argparse.Namespace) -> int:
         ],
     }
     printing.print_plain(rows)
+    return 0
+
+
+def _salvage(options: Options, arguments: argparse.Namespace) -> int:
+    from raftkvctl.offline.salvage import salvage  # noqa: PLC0415 - takes a while
+
+    report = salvage(arguments.data_dir, arguments.wal_dir, arguments.file)
+    if options.output == "json":
+        printing.print_plain(asdict(report))
+        return 0
+    print(f"Saved {report.keys} keys as of revision {report.revision} at {arguments.file}")
+    for line in report.dropped:
+        print(f"Dropped {line}")
+    for line in report.warnings:
+        print(f"Warning: {line}", file=sys.stderr)
     return 0
 
 

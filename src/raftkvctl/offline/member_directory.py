@@ -6,11 +6,11 @@ from pathlib import Path
 
 from etcdwire.data_classes import frozen
 from raftkv.backend import schema
-from raftkv.backend.environment import Environment
+from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.backend.schema import Table
 from raftkv.log.errors import StorageError as LogError
-from raftkv.log.wal import read_log
+from raftkv.log.wal import WalContents, read_log
 from raftkv.replica.booting import view_log
 from raftkv.replica.inputs import Boot
 from raftkv.replica.members.forcing import read_membership
@@ -51,21 +51,12 @@ def inspect(data_dir: Path, wal_dir: Path | None) -> DirectoryFacts:
     except (BackendError, LogError) as error:
         raise UsageError(str(error)) from None
     hard_state = contents.hard_state
-    boot = Boot(
-        member_id=MemberId(contents.metadata.member_id),
-        incarnation=0,
-        hard_state=(hard_state.term, hard_state.vote, hard_state.commit),
-        log_start=contents.start_index,
-        log_start_term=contents.start_term,
-        entries=contents.entries,
-        applied=Index(view.number(schema.META_APPLIED_INDEX)),
-        applied_term=Term(view.number(schema.META_APPLIED_TERM)),
-        state=view.get(Table.META, schema.META_REPLICA_STATE) or b"",
-    )
-    if boot.applied < boot.log_start:
+    try:
+        boot = read_boot(contents, view, wal_dir)
+    except UsageError as error:
         view.close()
         environment.close()
-        raise UsageError(f"{data_dir}: {describe_gap(boot.applied, wal_dir, boot.log_start)}")
+        raise UsageError(f"{data_dir}: {error}") from None
     log, _ = view_log(boot)  # as a start sees it: entries that the store contradicts do not count
     members = read_membership(boot).members
     facts = DirectoryFacts(
@@ -82,3 +73,26 @@ def inspect(data_dir: Path, wal_dir: Path | None) -> DirectoryFacts:
     view.close()
     environment.close()
     return facts
+
+
+def read_boot(contents: WalContents, view: View, wal_dir: Path) -> Boot:
+    """Return what a member would start from.
+
+    Raises:
+        UsageError: the log does not continue the store.
+    """
+    hard_state = contents.hard_state
+    boot = Boot(
+        member_id=MemberId(contents.metadata.member_id),
+        incarnation=0,
+        hard_state=(hard_state.term, hard_state.vote, hard_state.commit),
+        log_start=contents.start_index,
+        log_start_term=contents.start_term,
+        entries=contents.entries,
+        applied=Index(view.number(schema.META_APPLIED_INDEX)),
+        applied_term=Term(view.number(schema.META_APPLIED_TERM)),
+        state=view.get(Table.META, schema.META_REPLICA_STATE) or b"",
+    )
+    if boot.applied < boot.log_start:
+        raise UsageError(describe_gap(boot.applied, wal_dir, boot.log_start))
+    return boot
