@@ -109,9 +109,9 @@ snapshot:
     The action writes the archive etcd-snapshot-<time>.tar.gz on this unit. If the application is
     related to an S3 bucket, the action also uploads the archive. The results `snapshot.path`,
     `snapshot.sha256` and `snapshot.size` describe the archive, and `copy.cmd` is a command that
-    downloads it. After an upload, `snapshot.id` identifies the snapshot in the bucket. The results
-    include a `warning` if this unit's member cannot reach a quorum. For a large database, add
-    `--wait=30m` to `juju run`.
+    downloads it. After an upload, `snapshot.id` identifies the snapshot in the bucket. The data comes
+    from any healthy voter. Without a quorum, it comes from this unit's member, and the results
+    include a `warning`. For a large database, add `--wait=30m` to `juju run`.
   params:
     target:
       type: string
@@ -153,6 +153,14 @@ restore:
       type: string
       default: /home/ubuntu
       description: Directory in which to archive the data that the restore replaces.
+    salvage:
+      type: boolean
+      default: false
+      description: |
+        Use this unit's own damaged data instead of a snapshot. This is the last resort for a lone
+        `raftkv` member. The charm keeps the current value of each readable key, and lists what it
+        drops in the result `salvage.dropped`. If the damage is in a current value, that value stays
+        wrong.
     skip-backup:
       type: boolean
       default: false

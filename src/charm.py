@@ -20,6 +20,7 @@ from etcd_charm.reconcile.actions.context import ActionContext
 from etcd_charm.reconcile.goal_state import GoalState, JujuGoalState
 from etcd_charm.reconcile.lifecycle import Teardown
 from etcd_charm.reconcile.loop import Reconciler
+from etcd_charm.reconcile.own_events import discarding_writes_on_error
 from etcd_charm.reconcile.relations.credentials import remove_revision
 from etcd_charm.workload.interfaces import Workload
 from etcd_charm.workload.local import open_workload
@@ -127,6 +128,7 @@ class EtcdCharm(ops.CharmBase):
             self._reconciler.inherit(event.relation.id, event.unit.name)
         if isinstance(event, ops.InstallEvent | ops.StartEvent | ops.UpgradeCharmEvent):
             self._reconciler.forget_missing_resources()
+        self._reconciler.drop_leftovers()
         self._reconciler.run(is_wake=isinstance(event, ClusterWakeEvent))
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
@@ -170,4 +172,5 @@ if __name__ == "__main__":
     logging.getLogger().addFilter(lambda line: line.levelno > logging.DEBUG)
     gc.freeze()  # nothing that is loaded is looked through again
     gc.enable()
-    ops.main(EtcdCharm)
+    with discarding_writes_on_error():
+        ops.main(EtcdCharm)

@@ -106,6 +106,7 @@ variable "config" {
       "port",
       "quota",
       "recovery-window",
+      "remove-dead-members-after",
       "restore-drill",
       "snapshot-key",
       "snapshot-retention",

@@ -67,6 +67,11 @@ class Code(enum.Enum):
         "This member cannot use its data, after three repairs in a week.",
         Shown("replace the machine with juju remove-unit {unit} and juju add-unit"),
     )
+    CRASH_LOOP = (
+        Level.BLOCKED,
+        "The member has crashed at every start for a minute, for a reason that the charm cannot cure.",
+        "Correct what the message names; the member's journal has more. systemd keeps restarting it.",
+    )
     WRITES_FAIL = (
         Level.BLOCKED,
         "Too few members have room on their disks to commit a write.",
@@ -250,6 +255,11 @@ class Code(enum.Enum):
         "If it lasts, check disks and network, or raise `election_timeout`.",
     )
     REPAIRING = (Level.WAITING, "A member with unusable data is being replaced.", "")
+    ACCESS_CHANGED = (
+        Level.WAITING,
+        "Authentication is off, or one of the charm's users or roles has changed. The Juju leader restores it.",
+        "",
+    )
     JOINING = (Level.WAITING, "The unit is creating or joining the cluster.", "")
     STARTING = (
         Level.WAITING,
@@ -275,6 +285,16 @@ class Code(enum.Enum):
         Level.ACTIVE,
         "A unit replaced its data with a fresh copy in the last day.",
         "Read the reason in `juju debug-log`, and check the machine's disk and memory.",
+    )
+    ACCESS_RESTORED = (
+        Level.ACTIVE,
+        "In the last day, the charm turned authentication back on, or restored one of its users or roles.",
+        "Find out who changed it. Use `auth-enabled` or `revoke-client-certificate` for a lasting change.",
+    )
+    UNIT_DEAD = (
+        Level.ACTIVE,
+        "The charm removed this unit's member because of `remove-dead-members-after`.",
+        "Start the machine, or replace it with `juju remove-unit --force` and `juju add-unit`.",
     )
     DISK_LOW = (Level.ACTIVE, "A data disk is more than 90 % full.", "Free space.")
     NEAR_QUOTA = (

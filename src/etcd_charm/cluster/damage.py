@@ -1,4 +1,4 @@
-"""Why a member cannot use its data, and which repairs its unit has made."""
+"""Why a member cannot use its data, and which repairs the charm has made."""
 
 import enum
 
@@ -45,3 +45,11 @@ class Repairs:
     def last_s(self) -> int:
         """When the last repair started, once it is complete; else 0."""
         return 0 if self.is_under_way else max((at_s for _, at_s in self.started_s), default=0)
+
+
+@frozen
+class AccessRepair:
+    """The last time that the charm undid a change to its users, its roles or authentication."""
+
+    at_s: int
+    drift: str

@@ -12,8 +12,9 @@ from typing import NewType
 
 from etcd_charm.cluster.backups.records import BackupFacts, SnapshotRecord
 from etcd_charm.cluster.conditions import Condition
-from etcd_charm.cluster.damage import Damage, Repairs
+from etcd_charm.cluster.damage import AccessRepair, Damage, Repairs
 from etcd_charm.cluster.disk import Disk
+from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.interfaces.client_messages import Refusal
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.usage import Usage
@@ -253,6 +254,8 @@ class PeerUnit:
     """The restore that the unit takes part in, and how far it is: `a1b2 stopped`."""
     has_bad_disk: bool = False
     """Whether the disk of its data takes no more: it is full, or read-only."""
+    is_paused: bool | None = None
+    """`None` for a unit of an earlier charm, which does not say."""
     repaired_s: int = 0
     has_low_disk: bool = False
     lacks_room_for_copy: bool = False
@@ -298,6 +301,7 @@ class EngineFacts:
     """Whether it has served since it was started; without a quorum it cannot begin to."""
     is_crashing: bool = False
     """It ends again and again before it is ready."""
+    crashing_since_s: int = 0
     is_stuck: bool = False
     """Its process has run for a minute, and is still not ready."""
     internal_error: str = ""
@@ -330,6 +334,7 @@ class EngineFacts:
     server_names: frozenset[str] = frozenset()
     """The addresses and host names in that certificate."""
     data: DataState = DataState.NEW
+    identity: Identity | None = None
     damage: Damage | None = None
     repairs: Repairs = Repairs()
     started_with: str = ""
@@ -506,6 +511,8 @@ class AppRecord:
     snapshot: SnapshotRecord | None = None
     access: str = ""
     """What the leader last did about users and roles: see `access.describe_access`."""
+    access_repair: AccessRepair | None = None
+    dead_units: frozenset[UnitName] = frozenset()
     round_trip_ms: int = 0
     """The slowest round trip between two members, as recorded for all."""
     refresh: Refresh | None = None
@@ -517,6 +524,9 @@ class AppRecord:
 class OwnRecord:
     """What this unit has published in earlier hooks. `PeerUnit` describes the fields."""
 
+    member_id: MemberId = NO_MEMBER
+    serving_url: str = ""
+    is_paused: bool = False
     restore_step: str = ""
     rotation_step: str = ""
     client_trust: frozenset[str] = frozenset()
@@ -536,6 +546,8 @@ class ClientFacts:
     public_address: str = ""
     """Where outside clients reach it, if that is another address and its certificate names it."""
     refusals: tuple[ClientRefusal, ...] = ()
+    drift: tuple[str, ...] = ()
+    """What the cluster lacks of the access that the charm has set up."""
 
 
 @frozen
@@ -583,6 +595,8 @@ class Facts:
     """The members whose data `check-consistency` found to differ from a majority's."""
     absent_since_s: tuple[tuple[MemberId, int], ...] = ()
     """When this unit first missed the units of these members in goal-state, seconds."""
+    silent_since_s: Mapping[str, int] = field(default_factory=dict)
+    """Since when the cluster has had no contact with the members of these units."""
     now_s: int = 0
     fresh_token: str = ""
     """Randomness for a claim, drawn outside."""
@@ -591,6 +605,11 @@ class Facts:
     def member(self) -> MemberView | None:
         """This unit's own line of the member list."""
         return self.view.find(self.unit, self.peer_url) if self.view else None
+
+    @property
+    def other_voters(self) -> list[MemberView]:
+        """The voters beside this unit's member."""
+        return [voter for voter in self.view.voters if voter != self.member] if self.view else []
 
     @property
     def start_problem(self) -> str:
@@ -602,6 +621,13 @@ class Facts:
         """Units that have shown nothing yet: one of them may be a member."""
         shown = {peer.unit for peer in (*self.peers, *self.leavers) if peer.peer_url}
         return self.units_known - shown - {self.unit}
+
+    @property
+    def removed_as_dead(self) -> tuple[UnitName, ...]:
+        """The units whose members the charm has removed as dead, and that have no new one yet."""
+        listed = {member.name for member in self.view.members} if self.view else set()
+        dead = self.record.dead_units & self.units_known
+        return tuple(unit for unit in sorted(dead) if name_member(unit) not in listed)
 
     @property
     def bad_disks(self) -> tuple[UnitName, ...]:

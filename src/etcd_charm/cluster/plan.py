@@ -5,6 +5,7 @@
 3. A restore or a rebuild replaces all other decisions.
 4. The engine: a unit repairs or starts the data that it has, joins a cluster that exists, or bootstraps one.
 5. Restarts, clean-up, users, and what the Juju leader records for the application.
+6. The guard holds back any step that could cost the quorum or data.
 """
 
 from dataclasses import replace
@@ -12,6 +13,7 @@ from dataclasses import replace
 from etcd_charm.cluster.conditions import Code, Condition
 from etcd_charm.cluster.etcd_space import decide_space
 from etcd_charm.cluster.facts import DataState, Facts, Refresh
+from etcd_charm.cluster.interfaces import access_drift
 from etcd_charm.cluster.interfaces.access import (
     UNKNOWN,
     AccessDecision,
@@ -19,7 +21,7 @@ from etcd_charm.cluster.interfaces.access import (
     decide_access,
 )
 from etcd_charm.cluster.interfaces.rotation import await_phase, decide_rotation
-from etcd_charm.cluster.members import rebuild, refresh, repair, restore
+from etcd_charm.cluster.members import dead, guard, rebuild, refresh, repair, restore
 from etcd_charm.cluster.members.founding import decide_adoption, decide_claim, decide_founding
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.membership import (
@@ -40,9 +42,8 @@ from etcd_charm.cluster.members.rollout import (
     are_others_healthy,
     decide_restart,
     decide_return,
-    decide_turn,
-    waits_for_leaver,
 )
+from etcd_charm.cluster.members.turns import decide_turn, waits_for_leaver
 from etcd_charm.cluster.members.versions import hold_misfit
 from etcd_charm.cluster.steps import (
     AppWrites,
@@ -71,6 +72,11 @@ PAUSED = "paused: run the action resume"
 
 def decide(facts: Facts) -> Plan:
     """Return what this unit does now. Pure: equal facts, equal plan."""
+    plan = guard.review(facts, dead.add_removal(facts, _propose(facts)))
+    return access_drift.add_repair(facts, plan)
+
+
+def _propose(facts: Facts) -> Plan:
     if facts.is_dying and not must_take_part(facts):
         return Plan(app=decide_claim(facts))
     if not facts.has_peer_relation:
@@ -291,7 +297,9 @@ def _decide_app(facts: Facts, plan: Plan) -> AppWrites:
     writes = decide_claim(facts)
     turn = decide_turn(facts, plan.restart_wanted)
     record = None
-    if facts.is_leader and facts.member is not None and facts.view is not None:
+    # A member on another cluster's data answers with that cluster's ID.
+    is_trusted = facts.engine.data is not DataState.FOREIGN or not facts.record.cluster_id
+    if facts.is_leader and is_trusted and facts.member is not None and facts.view is not None:
         record = f"{facts.view.cluster_id:x}" if facts.view.cluster_id else None
     is_news = facts.is_leader and facts.record.leader != facts.unit
     leader = facts.unit if is_news else None

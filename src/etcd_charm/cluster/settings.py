@@ -28,6 +28,8 @@ SNAPSHOT_COUNT_MIN: Final = 100
 """Fewer entries than this between two snapshots would only write snapshots."""
 QUOTA_BYTES_MIN: Final = 16 * 1024**2
 QUOTA_BYTES_MAX: Final = 100 * 1024**3
+DEAD_AFTER_S_MIN: Final = 60
+"""Less than this, and an ordinary restart would count as a death."""
 PROFILES: Final = {"lan": (100, 1000), "wan": (500, 5000)}
 """Heartbeat and election timeout in milliseconds, by distance."""
 MEASURED: Final = "measured"
@@ -103,6 +105,8 @@ class Settings:
     """The first of two ports, by default etcd's conventional one; 0 for none."""
     refresh_pause: str = "none"
     """After which units an upgrade waits for the operator: `none`, `first` or `all`."""
+    dead_after_s: int = 0
+    """How long a member may be out of contact before the charm removes it; 0 for ever."""
 
     @property
     def metrics_ports(self) -> tuple[int, int]:
@@ -231,6 +235,15 @@ def _window(value: Option) -> int:
         raise _UnusableError(str(error)) from None
 
 
+def _dead_after(value: Option) -> int:
+    text = str(value).strip()
+    found = _RETENTION.fullmatch(text)
+    seconds = int(found[1]) * _UNIT_S[found[2]] if found and found[2] else 0
+    if text not in ("", "0") and seconds < DEAD_AFTER_S_MIN:
+        raise _UnusableError(f"{text!r} is not a duration of at least 1m, such as 30m or 24h")
+    return seconds
+
+
 def _names(value: Option) -> tuple[str, ...]:
     names = [name for name in re.split(r"[\s,]+", str(value)) if name]
     wrong = [name for name in names if not is_host(name.replace("{unit}", "unit-0"))]
@@ -307,6 +320,7 @@ _OPTIONS: Final[tuple[tuple[str, str, Reader], ...]] = (
     ("memory_limit_bytes", "memory-limit", _size_or_none(MEMORY_LIMIT_MIN)),
     ("metrics_port", "metrics-port", _whole(0, METRICS_PORT_MAX)),
     ("refresh_pause", "pause-after-unit-refresh", _one_of("none", "first", "all")),
+    ("dead_after_s", "remove-dead-members-after", _dead_after),
 )
 """A field of `Settings`, its option, and how that is read."""
 

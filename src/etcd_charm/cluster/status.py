@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from etcd_charm.cluster import usage
+from etcd_charm.cluster.ages import has_passed
 from etcd_charm.cluster.backups.status import list_backup_conditions
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Condition, Level, Report, render
 from etcd_charm.cluster.disk import Disk
@@ -24,10 +25,10 @@ from etcd_charm.cluster.facts import (
     name_member,
     number_of,
 )
-from etcd_charm.cluster.interfaces import expiry
+from etcd_charm.cluster.interfaces import access_drift, expiry
 from etcd_charm.cluster.interfaces.client_grants import INCOMPLETE
 from etcd_charm.cluster.interfaces.rotation import describe_progress
-from etcd_charm.cluster.members import refresh, repair
+from etcd_charm.cluster.members import dead, refresh, repair
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.preference import is_zone_unknown
 from etcd_charm.cluster.members.rebuild import has_failed
@@ -36,6 +37,8 @@ from etcd_charm.cluster.steps import Plan
 
 DISK_SLOW_MS = 500
 """As in etcd's own alert rules."""
+CRASH_LOOP_S = 60
+"""By then a hook has restored the member's files, and systemd has started it on them."""
 
 PROMOTED = Code.PROMOTED.report(
     "option follow: this cluster took over and takes writes, so it follows none"
@@ -131,8 +134,14 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
         reason = plan.waiting.reason if plan.waiting else str(damage)
         found += [] if plan.blocked else [Code.REPAIRING.report(reason)]
     else:
-        found += _list_member(facts, plan)
+        found += [*_list_crash_loop(facts), *_list_member(facts, plan)]
     return [*found, *list_notes(facts)]
+
+
+def _list_crash_loop(facts: Facts) -> Iterator[Condition]:
+    since_s = facts.engine.crashing_since_s
+    if since_s and has_passed(CRASH_LOOP_S, since_s, facts.now_s):
+        yield Code.CRASH_LOOP.report(facts.engine.start_progress or "its member keeps crashing")
 
 
 def _list_member(facts: Facts, plan: Plan) -> Iterator[Condition]:
@@ -204,6 +213,7 @@ def _list_health(facts: Facts, view: ClusterView) -> list[Condition]:
     for unit, error in facts.internal_errors.items():
         text = f"{name_member(unit)} answers with internal errors ({error})"
         found.append(Code.INTERNAL_ERRORS.report(text, unit=unit))
+    found += access_drift.list_problems(facts)
     if not facts.bad_disks:
         return found
     names, members = ", ".join(facts.bad_disks), set(map(name_member, facts.bad_disks))
@@ -366,6 +376,7 @@ def describe_app(facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> 
         found = [Code.REBUILDING.report("rebuilding from the freshest survivor")]
     elif found := _list_cluster(facts, plan):
         found += [
+            *(replace(note, level=render(found).level) for note in dead.list_notes(facts)),
             *refresh.list_app_conditions(facts),
             *_list_warnings(facts),
             *_list_clients(facts),
@@ -375,6 +386,7 @@ def describe_app(facts: Facts, plan: Plan, errors: Sequence[Condition] = ()) -> 
         if facts.record.restore_failure:  # said at any level: it may be why the cluster is unwell
             text = f"the last restore did not happen: {facts.record.restore_failure}"
             found.append(replace(Code.RESTORE_FAILED.report(text), level=render(found).level))
+        found += _list_zone_risk(facts, found)
     else:
         return None
     return render(_add_problems(facts, found))
@@ -393,6 +405,7 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
     if view is None:
         if not plan.blocked and _knows_no_member(facts):
             return found  # a leader that has just been added has not met the others yet
+        found += [] if plan.blocked else _list_crash_loop(facts)
         return [*found, plan.blocked or _describe_wait(facts, plan, "no member answers")]
     health = _list_health(facts, view)
     found += health
@@ -404,7 +417,6 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
         found.append(describe_standby(view.standby, facts.unit))
     if not health:
         found.append(Code.HEALTHY.report(describe_tolerance(len(view.voters))))
-        found += _list_zone_risk(facts, view)
     if repairing := repair.list_repairing(facts, plan):
         found.append(Code.REPAIRING.report(f"repairing {', '.join(repairing)}"))
     if former := _list_former(facts, plan):
@@ -415,15 +427,22 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
     return found
 
 
-def _list_zone_risk(facts: Facts, view: ClusterView) -> Iterator[Condition]:
-    """Name the zone whose loss would cost the quorum, if the cluster claims to tolerate failures."""
+def _list_zone_risk(facts: Facts, before: Sequence[Condition]) -> Iterator[Condition]:
+    """Name the zone whose loss would cost the quorum, if the cluster claims to tolerate failures.
+
+    This note comes last: a cloud with one zone always has it, and Juju shows only 120 characters.
+    """
+    view = facts.view
+    if view is None or all(one.code is not Code.HEALTHY for one in before):
+        return
+    lead = "but not" if before[-1].code is Code.HEALTHY else "does not tolerate"
     zones = {name_member(peer.unit): peer.zone for peer in facts.peers}
     zones[name_member(facts.unit)] = facts.zone
     counts = Counter(filter(None, (zones.get(voter.name) for voter in view.voters)))
     tolerated = (len(view.voters) - 1) // 2
     for zone, count in counts.most_common(1):
         if 0 < tolerated < count:
-            text = f"but not the loss of zone {zone} ({count} members)"
+            text = f"{lead} the loss of zone {zone} ({count} members)"
             yield Code.ZONE_AT_RISK.report(text)
 
 
@@ -434,6 +453,7 @@ def _list_warnings(facts: Facts) -> Iterator[Condition]:
     is_low[facts.unit] = facts.engine.disk.is_low
     if low := [u for u in sorted(facts.units_alive) if is_low.get(u) and u not in facts.bad_disks]:
         yield Code.DISK_LOW.report(f"disk nearly full on {', '.join(low)}")
+    yield from access_drift.list_notes(facts)
     yield from repair.list_notes(facts)
     yield from expiry.list_warnings(
         facts.clients.user_ends_s, facts.now_s, facts.settings.warning_days

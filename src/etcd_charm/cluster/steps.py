@@ -3,8 +3,17 @@
 import enum
 
 from etcd_charm.cluster.conditions import Condition
-from etcd_charm.cluster.damage import Damage
-from etcd_charm.cluster.facts import Access, Claim, MemberId, Rebuild, Refresh, Rotation, Turn
+from etcd_charm.cluster.damage import AccessRepair, Damage
+from etcd_charm.cluster.facts import (
+    Access,
+    Claim,
+    MemberId,
+    Rebuild,
+    Refresh,
+    Rotation,
+    Turn,
+    UnitName,
+)
 from etcdwire.data_classes import frozen
 
 
@@ -250,6 +259,8 @@ class AppWrites:
     """How far the rollout of an engine is; an empty text ends it."""
     access: str | None = None
     """Recorded only if the step about access succeeds."""
+    access_repair: AccessRepair | None = None
+    dead_units: frozenset[UnitName] | None = None
     round_trip_ms: int | None = None
     revision: int | None = None
 

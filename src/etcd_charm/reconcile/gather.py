@@ -21,6 +21,7 @@ from etcd_charm.cluster.facts import (
     UserSpec,
     name_member,
 )
+from etcd_charm.cluster.identity import Identity, KnownMember
 from etcd_charm.cluster.interfaces import tls
 from etcd_charm.cluster.interfaces.access import (
     ALL_KEYS,
@@ -213,6 +214,15 @@ class JujuFacts:
         """Where clients reach this member."""
         scheme = "https" if self.served_settings.tls else "http"
         return f"{scheme}://{bracket(self.addresses.client)}:{self.settings.client_port}"
+
+    @property
+    def known_member(self) -> KnownMember | None:
+        """This unit's member by the databags; `None` before there is a cluster."""
+        claim, shown = self.record.claim, self.shown
+        if claim is None:
+            return None
+        identity = Identity(int(self.record.cluster_id or "0", 16), shown.member_id)
+        return KnownMember(identity, claim.token, claim.engine, shown.serving_url, shown.is_paused)
 
     def describe_wanted(self) -> Wanted | None:
         """Return what the files are made from, or `None` while that is not known.

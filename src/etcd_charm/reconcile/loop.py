@@ -25,8 +25,9 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
-from etcd_charm.cluster.interfaces import tls
+from etcd_charm.cluster.interfaces import access_drift, tls
 from etcd_charm.cluster.interfaces.consumers import is_publishable
+from etcd_charm.cluster.members import dead
 from etcd_charm.cluster.members.leaving import must_take_part
 from etcd_charm.cluster.members.moving import list_moves
 from etcd_charm.cluster.members.rebuild import find_outlived
@@ -130,6 +131,11 @@ class Reconciler:
         """Ask Juju for every resource again: one may have been attached."""
         if not self.find_neighbour():
             self._store.note(missing_resources={})
+
+    def drop_leftovers(self) -> None:
+        """Free the disk space of an action or a job that was killed."""
+        if not self.find_neighbour():
+            self._host.drop_leftovers()
 
     def inherit(self, relation_id: int, peer: str) -> None:
         """Record what a departing peer has issued: Juju skips its last changes for a busy unit."""
@@ -320,7 +326,7 @@ class Reconciler:
         if waiting := request_bucket(self._charm, facts.now_s):
             self._waits.append(waiting)
         if prepared is not None:
-            found += [prepared.storage_error, juju.grant_error, self._tell_agents(juju)]
+            found += [prepared.storage_error, juju.grant_error, self._tell_agents(juju, facts)]
         errors = [error for error in found if error is not None]
         self._store.note(errors=tuple(errors))
         return self._report_on(facts, plan, errors)
@@ -357,10 +363,10 @@ class Reconciler:
             return need.condition
         return None
 
-    def _tell_agents(self, juju: JujuFacts) -> Condition | None:
+    def _tell_agents(self, juju: JujuFacts, facts: Facts) -> Condition | None:
         """Show metrics; return what is in their way, which keeps no hook from its work."""
         try:
-            self._monitoring.tell(juju)
+            self._monitoring.tell(juju, facts.removed_as_dead)
         except NeedsOperator as need:
             return need.condition
         return None
@@ -385,11 +391,14 @@ class Reconciler:
         if done or obstacle:
             facts = self.observe(juju, prepared)
         if obstacle is not None:
-            app = replace(plan.app, access=None)
+            repair = plan.app.access_repair if done else None  # it is the first step
+            app = replace(plan.app, access=None, access_repair=repair)
             waiting = Waiting(str(obstacle), WokenBy.TIMER, RETRY_S)
             plan = replace(plan, app=app, waiting=waiting)
         if plan.app.access is not None:
             facts = replace(facts, record=replace(facts.record, access=plan.app.access))
+        if repair := plan.app.access_repair:
+            facts = replace(facts, record=replace(facts.record, access_repair=repair))
         news = self._publish(juju, prepared, facts, plan, _name_change(done))
         self._store.note(absences=plan.absent_since_s)
         if outlived := find_outlived(facts):
@@ -504,14 +513,39 @@ class Reconciler:
             facts = replace(facts, reached=self._api.list_reachable(sorted(moves)))
         leaving = (peer.unit for peer in shown if peer.has_bad_disk)  # they vote to their end
         full = set(map(name_member, (*facts.bad_disks, *leaving)))
-        return replace(facts, view=view.mark_full(full)) if view and full else facts
+        facts = replace(facts, view=view.mark_full(full)) if view and full else facts
+        return self._track_silence(self.check_access(facts) if facts.is_leader else facts)
+
+    def check_access(self, facts: Facts) -> Facts:
+        """Add what the cluster lacks of the charm's users, roles and authentication."""
+        expected = access_drift.find_expected(facts)
+        if expected is None or facts.view is None:
+            return facts
+        drift = self._api.find_access_drift(facts.view, expected)
+        if drift:
+            logger.warning("access was changed outside the charm: %s", "; ".join(drift))
+        return replace(facts, clients=replace(facts.clients, drift=drift))
+
+    def _track_silence(self, facts: Facts) -> Facts:
+        """Add since when neither this unit nor the Raft leader has reached a member."""
+        suspects, state = dead.list_suspects(facts), self._store.load()
+        lost = self._api.list_disconnected(facts.view) if suspects and facts.view else frozenset()
+        silent = [unit for unit, member in suspects.items() if member.member_id in lost]
+        since_s = dead.track_silence(
+            state.silent_since_s, state.silence_seen_s, silent, facts.now_s
+        )
+        self._store.note(silent_since_s=since_s, silence_seen_s=facts.now_s if silent else 0)
+        return replace(facts, silent_since_s=since_s)
 
     def read_juju(self, *, needs_goal_state: bool = True) -> JujuFacts:
-        """Return what Juju says, for actions and teardown hooks."""
+        """Return what Juju says, and restore from it any record that this machine has lost."""
         units = self._goal_state
         if not needs_goal_state:
             units = PeerGoalState(units, self._charm.model)
-        return gather(self._charm, units, self._host, self._store.load())
+        juju = gather(self._charm, units, self._host, self._store.load())
+        if known := juju.known_member:
+            self._service.recover(known, juju.storage)
+        return juju
 
     def _fetch_supplies(self, juju: JujuFacts) -> Supplies:
         """Return the attached programs of the engine."""

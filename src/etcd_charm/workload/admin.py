@@ -7,13 +7,19 @@ brings the unit back. Refusals of the cluster keep their text.
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import Literal, TypeVar
+from typing import TypeVar
 
 from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.facts import Access, ClusterView, MemberId, UserSpec
-from etcd_charm.cluster.interfaces.access import ALL_KEYS, READ_ALL_KEYS, ROOT
+from etcd_charm.cluster.interfaces.access import (
+    ALL_KEY_ROLES,
+    ALL_KEYS,
+    EVERY_KEY,
+    READ_ALL_KEYS,
+    ROOT,
+)
 from etcd_charm.cluster.interfaces.client_grants import ROLE
-from etcd_charm.workload import cluster_view, internal_errors
+from etcd_charm.workload import access_check, cluster_view, internal_errors, member_metrics
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire import messages
 from etcdwire.errors import NOT_CAPABLE
@@ -32,13 +38,6 @@ CHANGE_TIMEOUT_S = 5.0
 """A membership change passes through Raft, maybe behind an election."""
 SNAPSHOT_TIMEOUT_S = 600.0
 PAGE_TIMEOUT_S = 60.0
-ALL_KEY_ROLES: Mapping[str, Literal["read", "readwrite"]] = {
-    ALL_KEYS: "readwrite",
-    READ_ALL_KEYS: "read",
-}
-"""The built-in roles, and their permission on every key."""
-EVERY_KEY = b"\0"
-"""As beginning and as end: from the first key on, without an end."""
 
 PLAIN: Mapping[str, str] = {
     "too many learner members in cluster": "another member is joining",
@@ -227,6 +226,28 @@ class Admin:
             return
         self._change(urls, lambda client: _keep_users(client, access))
 
+    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
+        """Return what the cluster lacks of that access; nothing if no member says."""
+        for url in order_urls(view):
+            drift = self._ask(url, lambda client: tuple(access_check.list_drift(client, expected)))
+            if drift is not None:
+                return drift
+        return ()
+
+    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
+        """Return the members that the Raft leader has no contact with; none if it does not say."""
+        urls = (
+            url
+            for one in view.voters
+            if one.member_id == view.leader_id
+            for url in one.client_urls
+        )
+        page = member_metrics.fetch(next(urls, ""), self.tls)
+        if not member_metrics.read_gauge(page, "etcd_server_is_leader"):
+            return frozenset()
+        connected = member_metrics.list_active_peers(page) | {view.leader_id}
+        return frozenset(one.member_id for one in view.members if one.member_id not in connected)
+
     def save_snapshot(self, url: str, write: Callable[[bytes], object]) -> int:
         """Stream a snapshot of this member; return its size in bytes."""
         try:
@@ -311,11 +332,12 @@ def _keep_own_role(client: Client, present: Collection[str], user: UserSpec) -> 
     if user.role not in present:
         client.role_add(user.role)
     wanted = {(prefix.encode(), prefix_end(prefix)) for prefix in user.prefixes}
-    allowed = {(right.key, right.range_end) for right in client.role_get(user.role)}
-    for key, end in sorted(allowed - wanted):
+    allowed = {(right.key, right.range_end): right.kind for right in client.role_get(user.role)}
+    for key, end in sorted(allowed.keys() - wanted):
         client.role_revoke_permission(user.role, key, end)
-    for key, end in sorted(wanted - allowed):
-        client.role_grant_permission(user.role, key, end)
+    for key, end in sorted(wanted):
+        if allowed.get((key, end)) != "readwrite":
+            client.role_grant_permission(user.role, key, end)
 
 
 def add_user(client: Client, present: Collection[str], user: UserSpec) -> None:

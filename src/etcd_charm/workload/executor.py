@@ -22,6 +22,7 @@ from etcd_charm.cluster.facts import (
     MemberId,
     RebuildState,
 )
+from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.steps import (
     AddLearner,
     BeginRepair,
@@ -56,6 +57,7 @@ from etcd_charm.workload import (
     moves,
     preflight,
     rebuild,
+    recovery,
     repair,
     space,
     trial,
@@ -80,7 +82,7 @@ from etcd_charm.workload.machine import (
 )
 from etcd_charm.workload.machine.paths import USER, Paths
 from etcd_charm.workload.machine.state import FirstStart, StateStore
-from etcd_charm.workload.machine.storage import DataDirectory
+from etcd_charm.workload.machine.storage import DATA, DataDirectory
 
 logger = logging.getLogger(__name__)
 
@@ -139,6 +141,8 @@ class LocalService:
     def install(self, engine: str, supplies: Supplies) -> str:
         host.ensure_system_user(USER, self._paths.var)
         host.ensure_directory(self._paths.var, mode=0o755)
+        own = (self._paths.untold.name, self._paths.archive.name)  # other folders may hold data
+        host.restore_owner(self._paths.var, "root", enters=lambda name: name in own)
         version = trial.stage(choose_engine(self._paths, engine), supplies, self._store)
         if self._store.load().engine != engine:
             self._store.change(engine=engine)
@@ -146,6 +150,10 @@ class LocalService:
 
     def read_version(self, engine: str) -> str:
         return builds.read_version(choose_engine(self._paths, engine).builds.current)
+
+    def recover(self, known: KnownMember, storage: Path | None) -> None:
+        engine = choose_engine(self._paths, known.engine)
+        recovery.recover(replace(self.machine, engine=engine), known, storage)
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         wanted = replace(wanted, addresses=moves.add_former(self._store.load(), wanted.addresses))
@@ -168,10 +176,8 @@ class LocalService:
         trusted = "" if engine.rereads_authorities else self._keys.hash_authorities()
         text = steady.config + steady.unit_file + trusted + engine.identify()
         self._fingerprint = hashlib.sha256(text.encode()).hexdigest()[:FINGERPRINT_CHARS]
-        if self._store.load().started_with in ("", self._fingerprint):
-            self._write_config()
-        else:  # the member keeps its files until its restart
-            config_files.write_scripts(self._paths, self._render(engine))
+        self._data.keep_usable(wanted.token, storage)
+        self._keep_files(engine)
         # A member that merely starts again has not moved its data.
         followed = f"{self._fingerprint}-moved" if self._target else self._fingerprint
         followed += "-libraries" if self._service.has_outdated_libraries() else ""
@@ -182,6 +188,17 @@ class LocalService:
             served=wanted.addresses.served,
             storage_error=error,
         )
+
+    def _keep_files(self, engine: Engine) -> None:
+        """Write the member's files. New settings wait for its restart, unless the old ones are lost."""
+        state = self._store.load()
+        is_current = state.started_with in ("", self._fingerprint)
+        if is_current or not config_files.keep_service(self._paths, engine):
+            self._write_config()
+        else:
+            config_files.write_scripts(self._paths, self._render(engine))
+        if not state.paused and self._service.is_running():
+            service.keep_supervised(self._paths, engine.service)
 
     def _render(self, engine: Engine) -> config_files.Rendered:
         memory, home = self._store.load(), self._data.choose_home(self.storage)
@@ -209,12 +226,17 @@ class LocalService:
         report, upgrade = restoring.read_report(memory), trial.read_upgrade(self.machine)
         version = upgrade.staged_version if is_running else upgrade.current_version
         is_crashing = start is service.Start.CRASHED
-        data, damage = repair.inspect_data(self.machine, token, storage, is_crashing=is_crashing)
+        data, damage = repair.inspect_data(
+            self.machine, token, storage, is_crashing=is_crashing, is_ready=is_ready
+        )
+        crashing_since_s = (memory.crashing_since_s or int(time.time())) if is_crashing else 0
+        self._store.note(crashing_since_s=crashing_since_s)
         metrics = member_metrics.fetch(memory.serving_url if is_running else "", self._admin.tls)
         return EngineFacts(
             is_running=is_running,
             is_ready=is_ready,
             is_crashing=is_crashing,
+            crashing_since_s=crashing_since_s,
             is_stuck=start is service.Start.STUCK,
             internal_error=memory.internal_error if is_ready else "",
             upgrade=upgrade,
@@ -236,6 +258,7 @@ class LocalService:
             has_related_certificate=bool(self._keys.read_related_authority()),
             server_names=self._keys.read_server_names(),
             data=data,
+            identity=self._engine.read_identity(self._data.choose_home(storage) / DATA),
             damage=damage,
             repairs=repair.read_history(memory),
             started_with=memory.started_with,

@@ -11,7 +11,8 @@ from typing import IO, Protocol
 
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.backups.records import BackupSummary
-from etcd_charm.cluster.facts import ClusterView, EngineFacts, MemberId
+from etcd_charm.cluster.facts import Access, ClusterView, EngineFacts, MemberId
+from etcd_charm.cluster.identity import KnownMember
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.cluster.steps import Step
 from etcd_charm.workload.engines.interface import (
@@ -23,6 +24,7 @@ from etcd_charm.workload.engines.interface import (
     Proof,
     RestoreOptions,
     RestoreReport,
+    Salvaged,
     SnapshotEntry,
     SnapshotFile,
     Supplies,
@@ -44,6 +46,9 @@ class MemberService(Protocol):
 
     def read_version(self, engine: str) -> str:
         """Return the version that starts next, or "" if none is installed."""
+
+    def recover(self, known: KnownMember, storage: Path | None) -> None:
+        """Rewrite a lost state file or token file, if the data's own IDs are this member's."""
 
     def prepare(self, wanted: Wanted, storage: Path | None) -> Prepared:
         """Write certificates and scripts. A changed configuration waits for the next start."""
@@ -106,6 +111,12 @@ class ClusterApi(Protocol):
     def list_full(self, view: ClusterView) -> frozenset[str]:
         """Return the names of the voters whose disks have refused a write."""
 
+    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
+        """Return the members that the Raft leader has no contact with; none if it does not say."""
+
+    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
+        """Return what the cluster lacks of that access; nothing if no member says."""
+
     def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
         """Send each voter harmless requests, and return the errors by member name."""
 
@@ -160,8 +171,11 @@ class Certificates(Protocol):
 class Snapshots(Protocol):
     """Snapshot files on this unit, and temporary members that start from them."""
 
-    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
-        """Save this member's data in a folder, named after a Unix time."""
+    def save_snapshot(self, url: str, target: Path, second: int) -> SnapshotFile:
+        """Save a member's data in a folder, named after a Unix time."""
+
+    def salvage(self, target: Path) -> Salvaged:
+        """Stop this unit's damaged member, and save what can be read of its data as a snapshot."""
 
     def keep_snapshot(self, source: Path, target: Path, kept: int) -> Path:
         """Move a snapshot into a folder, prune that to `kept`, and return the new path."""
@@ -234,6 +248,9 @@ class Host(Protocol):
     def remove_unit(self, unit: str) -> None:
         """Remove a unit's services and keys. Its data is moved aside."""
 
+    def drop_leftovers(self) -> None:
+        """Delete the temporary files of an action or a job that was killed."""
+
     def check_options(
         self, unit: str, settings: Settings, addresses: Addresses
     ) -> tuple[Problem, ...]:
@@ -254,7 +271,12 @@ class Host(Protocol):
     def sleep(self, seconds: float) -> None: ...
 
     def show_metrics(
-        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
+        self,
+        unit: str,
+        port: int,
+        backups: BackupSummary,
+        user_ends_s: Mapping[str, int],
+        dead_units: Sequence[str],
     ) -> None:
         """Serve the charm's metrics on a loopback port. Port 0 stops that."""
 

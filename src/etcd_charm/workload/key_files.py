@@ -162,6 +162,9 @@ class KeyFiles:
         self._write_followed(wanted.followed)
         authority = self._write_server(wanted, now)
         self._write_due(wanted.related_server, authority, now)
+        host.restore_owner(self._paths.admin, "root")
+        for file in filter(Path.is_file, tls.iterdir()):  # also those that needed no renewal
+            host.set_owner(file, 0o640, "root", USER)
         return authority
 
     def _write_due(self, related: ServerMaterial | None, authority: str, now: dt.datetime) -> None:
@@ -223,7 +226,7 @@ class KeyFiles:
 
     def read_server_names(self) -> frozenset[str]:
         """Return the addresses and host names in the server certificate."""
-        certificate = read_text(self._paths.tls / "server.crt")
+        certificate = _read_certificates(self._paths.tls / "server.crt")
         return frozenset(read_names(certificate) if certificate else ())
 
     def _is_showable(self, wanted: Wanted, now: dt.datetime) -> bool:
@@ -290,12 +293,12 @@ class KeyFiles:
     def read_first_end(self, now: dt.datetime) -> dt.datetime | None:
         """Return when the first of the certificates here ends."""
         files = (*self._paths.tls.glob("*.crt"), self._paths.admin / "root.crt")
-        texts = {path.name: path.read_text() for path in files if path.is_file()}
+        texts = {path.name: _read_certificates(path) for path in files}
         server = texts.get("server.crt", "")
         if server and self.read_related_authority() and not is_aging(server, now):
             # Its authority may sign for hours only: as long as it is renewed there is no news.
             del texts["server.crt"]
-        ends = [read_end(text) for text in texts.values()]
+        ends = [read_end(text) for text in texts.values() if text]
         return min(ends, default=None)
 
 
@@ -316,10 +319,19 @@ def _loopback() -> tuple[str, ...]:
 
 def read_text(path: Path) -> str:
     """Return a file's text, empty if there is none."""
-    return path.read_text() if path.is_file() else ""
+    return path.read_text(errors="replace") if path.is_file() else ""
+
+
+def _read_certificates(path: Path) -> str:
+    """Return the text of a file, or "" if it is damaged. An action may run before a hook rewrites it."""
+    try:
+        read_end(text := read_text(path))
+    except ValueError:
+        return ""
+    return text
 
 
 def _read_pair(certificate: Path, key: Path) -> KeyPair | None:
     if not (certificate.is_file() and key.is_file()):
         return None
-    return KeyPair(certificate.read_text(), key.read_text())
+    return KeyPair(read_text(certificate), read_text(key))

@@ -3,7 +3,7 @@
 import datetime as dt
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from etcd_charm.cluster.errors import Retry
 from etcd_charm.cluster.settings import Problem, Settings
 from etcd_charm.workload import moves, removal
 from etcd_charm.workload.admin import Admin
-from etcd_charm.workload.backups import schedule, snapshots
+from etcd_charm.workload.backups import leftovers, schedule, snapshots
 from etcd_charm.workload.backups.restoring import Machine
 from etcd_charm.workload.engines import config_files, service
 from etcd_charm.workload.engines.interface import Addresses, Followed
@@ -52,6 +52,9 @@ class LocalHost:
     def remove_unit(self, unit: str) -> None:
         removal.remove_unit(self._machine, unit)
 
+    def drop_leftovers(self) -> None:
+        leftovers.drop(self._paths, self._store.load())
+
     def check_options(
         self, unit: str, settings: Settings, addresses: Addresses
     ) -> tuple[Problem, ...]:
@@ -82,7 +85,12 @@ class LocalHost:
         time.sleep(seconds)
 
     def show_metrics(
-        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
+        self,
+        unit: str,
+        port: int,
+        backups: BackupSummary,
+        user_ends_s: Mapping[str, int],
+        dead_units: Sequence[str],
     ) -> None:
         figures: dict[str, int] = {}
         if port:
@@ -90,6 +98,7 @@ class LocalHost:
             since_s = schedule.read_since(self._paths, unit)
             figures = charm_metrics.list_figures(end, backups, since_s)
             figures |= charm_metrics.list_user_figures(user_ends_s)
+            figures |= charm_metrics.list_dead_figures(dead_units)
         charm_metrics.keep_page(self._paths, unit, port, figures)
 
     def pack_debug(self, path: Path, texts: Mapping[str, str]) -> None:

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from etcd_charm.workload.backups.v2_keys import connect
-from kvclient import ClientTLS
+from kvclient import ClientTLS, KvClientError
 
 TIMEOUT_S: Final = 2.0
 
@@ -19,7 +19,7 @@ def fetch(url: str, tls: ClientTLS) -> bytes:
         with contextlib.closing(connect(url, tls, TIMEOUT_S)) as connection:
             connection.request("GET", "/metrics")
             return connection.getresponse().read()
-    except (OSError, http.client.HTTPException):
+    except (OSError, http.client.HTTPException, KvClientError):
         return b""
 
 
@@ -27,3 +27,11 @@ def read_gauge(metrics: bytes, name: str) -> int:
     """Return the value of a gauge without labels, or 0 if the page lacks it."""
     found = re.search(rf"^{name} (\S+)$".encode(), metrics, re.MULTILINE)
     return int(float(found[1])) if found else 0
+
+
+def list_active_peers(metrics: bytes) -> frozenset[int]:
+    """Return the IDs of the members that this one is connected to."""
+    found = re.findall(
+        rb'^etcd_network_active_peers\{.*Remote="(\w+)"\} [1-9]', metrics, re.MULTILINE
+    )
+    return frozenset(int(member_id, 16) for member_id in found)

@@ -13,7 +13,7 @@ from etcd_charm.cluster.facts import ClusterView, DataState
 from etcd_charm.cluster.members.repair import WINDOW_S
 from etcd_charm.cluster.steps import BeginRepair
 from etcd_charm.workload.backups.restoring import Machine
-from etcd_charm.workload.engines import etcd_crashes
+from etcd_charm.workload.engines import etcd_crashes, log_heads
 from etcd_charm.workload.interfaces import Maintenance
 from etcd_charm.workload.machine import damage_file
 from etcd_charm.workload.machine.state import UnitState
@@ -21,28 +21,46 @@ from etcd_charm.workload.machine.storage import DATA
 
 logger = logging.getLogger(__name__)
 
+DATABASE_FILES: Final = ("member/store/data.mdb", "member/store.old/data.mdb", "member/snap/db")
+REPLACE_S: Final = 1.0
+"""A member replaces its files when it defragments or receives a snapshot. The gap is far shorter."""
 COMPARISONS: Final = 3
 """A compaction between two members' answers makes their hashes incomparable."""
 
 
 def inspect_data(
-    machine: Machine, token: str, storage: Path | None, *, is_crashing: bool
+    machine: Machine, token: str, storage: Path | None, *, is_crashing: bool, is_ready: bool
 ) -> tuple[DataState, Damage | None]:
     """Return what the data directory holds, and its damage if it is this cluster's."""
     state = machine.data.read_state(token, storage)
     if state is not DataState.OURS:
         return state, None
-    damage = damage_file.read(machine.data.choose_home(storage) / DATA)
+    data = machine.data.choose_home(storage) / DATA
+    damage = damage_file.read(data)
+    if damage is None and is_ready and _find_missing_file(data):
+        time.sleep(REPLACE_S)
+        damage = _find_missing_file(data)
     damage = damage or (_diagnose_crash(machine) if is_crashing else None)
     return (DataState.DAMAGED if damage else state), damage
 
 
+def _find_missing_file(data: Path) -> Damage | None:
+    """Notice deleted files. A running member keeps them open, and serves until its process ends."""
+    if not any(any(head) for head in log_heads.read_all(data)):
+        return Damage(Cause.DAMAGED, "the write-ahead log was deleted or emptied")
+    for database in DATABASE_FILES:
+        with suppress(FileNotFoundError):
+            if (data / database).stat().st_size:
+                return None
+    return Damage(Cause.DAMAGED, "the database was deleted or emptied")
+
+
 def _diagnose_crash(machine: Machine) -> Damage | None:
     """Return the damage that keeps a member from starting, where the engine leaves no file."""
-    member = machine.paths.data / "member"
+    data = machine.paths.data
     has_served = machine.store.load().first_start is None
-    if has_served and member.is_dir() and not any(member.glob("wal/*")):
-        return Damage(Cause.DAMAGED, "the write-ahead log is missing")
+    if has_served and (data / "member").is_dir() and (missing := _find_missing_file(data)):
+        return missing
     if machine.engine.name == "etcd":
         return etcd_crashes.find_damage(machine.service.read_last_runs())
     return None

@@ -74,6 +74,8 @@ class Unit:
     member_id: MemberId = NO_MEMBER
     data_token: str = ""
     """What the data is marked with: the cluster that it belongs to."""
+    has_token_file: bool = True
+    """If not, the file is lost and cannot be rewritten."""
     founded_token: str = ""
     restore: Restore | None = None
     """The last restore that was prepared on this machine."""

@@ -87,6 +87,16 @@ class FakeApi:
     def find_internal_errors(self, view: ClusterView) -> Mapping[str, str]:
         return internal_errors.check_all(view, self.tls)
 
+    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
+        return () if self._model.clusters[-1].has_auth else ("auth was disabled",)
+
+    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
+        members = self._model.clusters[-1].members.values()
+        return frozenset(member.member_id for member in members if not member.is_found)
+
+    def reserve_pause(self, urls: Sequence[str]) -> ExitStack:
+        return ExitStack()
+
     def is_locked(self, url: str) -> bool:
         return False
 

@@ -19,6 +19,7 @@ import yaml
 from etcd_charm.cluster.facts import MemberId
 from etcd_charm.workload.engines.builds import read_version
 from etcd_charm.workload.machine.paths import Paths
+from raftkv.log.record import LOG_FORMAT, RecordWriter, SegmentHead
 from tests.simulation.charm.cluster_model import Cluster
 from tests.simulation.charm.whole_model import Fault
 from tests.unit.etcd_charm.conftest import ROOT
@@ -42,6 +43,13 @@ def read_defect(program: str, *, is_member: bool) -> str:
     """Return how the engine behind a path misbehaves: crashes, hangs, fails, migrates, or not."""
     defect, _, when = read_version(Path(program).parents[1]).partition("+")[2].partition(".")
     return defect if is_member or when != "late" else ""
+
+
+def write_log(data: Path, cluster_id: int, member_id: int) -> None:
+    writer = RecordWriter()
+    writer.add_head(SegmentHead(LOG_FORMAT, cluster_id, member_id, 1))
+    (data / "member/wal").mkdir(parents=True, exist_ok=True)
+    (data / "member/wal/1.wal").write_bytes(writer.take())
 
 
 class FakeSystemd:
@@ -77,7 +85,9 @@ class FakeSystemd:
         elif words[0] == "journalctl":
             return "out of order"
         elif "venv" in words:
-            Path(words[-1], f"lib/python3.{sys.version_info[1]}/site-packages").mkdir(parents=True)
+            Path(words[-1], f"lib/python3.{sys.version_info[1]}/site-packages").mkdir(
+                parents=True, exist_ok=True
+            )
         elif "daemon-reload" in words:
             self._reload()
         elif words[0] == "systemctl" and words[-1] == SERVICE:
@@ -142,7 +152,7 @@ class FakeSystemd:
 
     def _serve(self) -> None:
         """Be the member of the data, or become one as the configuration says."""
-        actor, config, data = self.actor, self.config, self.paths.data / "member/wal/id"
+        actor, config, data = self.actor, self.config, self.paths.data / "member/store/data.mdb"
         name, url = str(config["name"]), str(config["initial-advertise-peer-urls"])
         if not data.exists():
             if config["initial-cluster-state"] == "new":
@@ -153,6 +163,7 @@ class FakeSystemd:
                 raise Fault(f"{name} has voted before, and starts on empty data")
             data.parent.mkdir(parents=True)
             data.write_text(str(own.member_id))
+            write_log(self.paths.data, self.model.clusters[-1].cluster_id, own.member_id)
             actor.data_token = str(config["initial-cluster-token"])
         actor.cluster, actor.member_id = self.model.clusters[-1], MemberId(int(data.read_text()))
         if member := actor.cluster.members.get(actor.member_id):

@@ -20,6 +20,7 @@ from etcd_charm.cluster.facts import (
     UnitName,
     name_member,
 )
+from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.interfaces.access import must_serve_tls
 from etcd_charm.cluster.members.leaving import (
     Farewell,
@@ -195,13 +196,18 @@ class Machines:
             ours = {token}
             if unit.restore is not None and unit.restored_from == token:
                 ours.add(unit.restore.token)
-            data = DataState.OURS if unit.data_token in ours else DataState.FOREIGN
+            data = (
+                DataState.OURS
+                if unit.has_token_file and unit.data_token in ours
+                else DataState.FOREIGN
+            )
             data = data if token else DataState.UNKNOWN
         own = unit.cluster.members.get(unit.member_id) if unit.cluster else None
         return EngineFacts(
             is_running=unit.is_running,
             client_url=own.client_url if own else "",
             data=data,
+            identity=Identity(unit.cluster.cluster_id, unit.member_id) if unit.cluster else None,
             started_with=unit.started_with,
             first_urls=unit.first_urls,
             founded_token=unit.founded_token,

@@ -8,7 +8,7 @@ import pytest
 
 from etcd_charm.cluster.conditions import Level
 from etcd_charm.cluster.facts import name_member
-from etcd_charm.cluster.members.rollout import is_alone
+from etcd_charm.cluster.members.guard import is_alone
 from etcd_charm.cluster.status import describe
 from tests.kit.sweeps import CHARM_SEED, SWEEP
 from tests.simulation.charm.actors import Unit

@@ -116,7 +116,10 @@ def test_the_only_member_asks_for_a_restore_and_can_still_be_rolled_back(deploy)
     (agent,) = model.agents.values()
     spoil_at_rest("damaged", model, agent)
     message = await_blocked(model, agent)
-    assert message == "its data is damaged, and no other member has a copy: run restore"
+    assert (
+        message
+        == "its data is damaged, and no other member has a copy: run restore; without a snapshot, run restore salvage=true"
+    )
     (agent.machine.paths.data / FAULT).unlink()  # only the present engine thought so
     model.refresh("0.1.0")
     step_until(model, model.is_healthy)

@@ -34,6 +34,7 @@ from etcd_charm.cluster.steps import (
     StopMember,
     SwapRestored,
 )
+from etcd_charm.reconcile.relations import bags
 from etcd_charm.workload.backups import snapshots
 from etcd_charm.workload.engines.interface import (
     REVISION_MARGIN,
@@ -45,6 +46,7 @@ from etcd_charm.workload.engines.interface import (
     Wanted,
 )
 from etcd_charm.workload.machine.state import UnitState
+from tests.simulation.charm.harm import check_harmless
 from tests.unit.etcd_charm.fake_engine import FakeEngine, FakeStateStore
 
 if TYPE_CHECKING:
@@ -176,6 +178,9 @@ class WholeMachine(FakeEngine):
 
     def execute(self, step: Step, view: ClusterView | None) -> None:
         self.steps.append(step)
+        check_harmless(
+            self.actor, step, bags.decode_claim(self.model.app_bag), self.model.clusters
+        )
         match step:
             case StopMember():
                 self.awaits_mount = False
@@ -283,13 +288,15 @@ class WholeMachine(FakeEngine):
     def sleep(self, seconds: float) -> None:
         self.model.pass_time(self.actor, seconds)
 
-    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
+    def save_snapshot(self, url: str, target: Path, second: int) -> SnapshotFile:
         snapshots.demand_folder(target)
         self._demand_room()
         cluster = self.model.reach(self.actor)
         if cluster is None:
             raise Retry("no snapshot: no member answers")
-        self.model.check_caught_up(self.actor)
+        host = url.partition("//")[2].rpartition(":")[0]
+        (source,) = (unit for unit in self.model.present if f"//{host}:" in unit.client_url)
+        self.model.check_caught_up(source)
         path = self.scratch / f"snapshot-{self.model.hooks_run}.db"
         path.write_text(json.dumps(sorted(cluster.writes)))
         return SnapshotFile(path, "ab" * 32, path.stat().st_size)

@@ -30,6 +30,7 @@ from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.status import describe
 from etcd_charm.cluster.steps import MEMBERSHIP_STEPS, Plan, Step
 from tests.simulation.charm.actors import BROKEN, OpenHook, Unit
+from tests.simulation.charm.harm import check_harmless
 from tests.simulation.charm.machines import Machines, Rules
 
 RETRY_S = 10
@@ -230,6 +231,8 @@ class World(Machines):
         facts = self.read_facts(unit)
         is_leaving = hook in LEAVING_HOOKS
         plan = Plan() if is_leaving else self.rules.decide(facts)
+        for step in plan.steps:  # now: by the end of the hook, the world may have struck again
+            check_harmless(unit, step, self.app.claim, self.clusters)
         opened = OpenHook(hook, facts, plan, replace(self.app), facts.peers)
         self.open_hooks[unit.name] = opened
 

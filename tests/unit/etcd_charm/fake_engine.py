@@ -170,6 +170,7 @@ class FakeEngine:
         self.lapse_checks = 0
         self.proof_hash = 5
         self.access: list[Access] = []
+        self.drift: tuple[str, ...] = ()
         self.requests: tuple[str, ...] = ()
         self.elects_after_steps = False
         """A look after a step meets an election, until the test says otherwise."""
@@ -269,6 +270,18 @@ class FakeEngine:
             has_swapped=self.has_swapped,
         )
 
+    def recover(self, known: object, storage: Path | None) -> None:
+        """It has no files to lose."""
+
+    def drop_leftovers(self) -> None:
+        """Nor does it leave any."""
+
+    def find_access_drift(self, view: ClusterView, expected: Access) -> tuple[str, ...]:
+        return self.drift
+
+    def list_disconnected(self, view: ClusterView) -> frozenset[MemberId]:
+        return frozenset(one.member_id for one in view.members if not one.is_reachable)
+
     def check_requests(self) -> None:
         """Its member gives no internal errors but those of `probe_members`."""
 
@@ -331,6 +344,7 @@ class FakeEngine:
                 self.give_cluster(name_member(self.unit))
             case KeepAccess(access):
                 self.access.append(access)
+                self.drift = ()
             case DropFormerCopy():
                 self.has_former_copy = False
             case GiveUpRestore():
@@ -457,7 +471,8 @@ class FakeEngine:
         self.rests += 1
         self.during_rest()
 
-    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
+    def save_snapshot(self, url: str, target: Path, second: int) -> SnapshotFile:
+        self.snapshot_source = url
         return SnapshotFile(target / "etcd-snapshot-2026-01-02-03.04.05.tar.gz", "ab" * 32, 69_000)
 
     def prepare_restore(
@@ -533,7 +548,12 @@ class FakeEngine:
         return self.bucket_store.problem
 
     def show_metrics(
-        self, unit: str, port: int, backups: BackupSummary, user_ends_s: Mapping[str, int]
+        self,
+        unit: str,
+        port: int,
+        backups: BackupSummary,
+        user_ends_s: Mapping[str, int],
+        dead_units: Sequence[str],
     ) -> None:
         self.metrics_port, self.backup_summary = port, backups
 

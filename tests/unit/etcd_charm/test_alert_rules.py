@@ -96,6 +96,8 @@ CASES = [
     ("EtcdNoQuorum", 1, 9, of_units(LEADER, "1+0x5 0+0x9", "0+0x15", "1+0x5 stale")),
     ("EtcdNoQuorum", 0, 9, of_units(LEADER, "1+0x15", "1+0x15", "0+0x15")),  # one is cut off
     ("EtcdNoQuorum", 0, 9, of_units(LEADER, "1+0x7 0 1+0x7")),  # an election
+    ("EtcdUnitDead", 1, 9, of_units("etcd_charm_dead_unit", "1+0x9", "1+0x9", unit="etcd/4")),
+    ("EtcdUnitDead", 0, 9, of_units("etcd_charm_dead_unit", "1+0x7 stale", unit="etcd/4")),
     ("EtcdSilent", 1, 20, of_units(LEADER, "1+0x5")),
     ("EtcdSilent", 0, 20, of_units(LEADER, "1+0x5", "1+0x25")),
     ("EtcdMemberMissing", 1, 20, reach("c", "1+0x5 0+0x20", "1+0x25")),  # one still hopes

@@ -84,7 +84,11 @@ def test_actions_do_not_count_on_it(bench, action, parameters, reason):
     assert b.engine.is_running
 
 
-def test_its_snapshot_comes_with_a_warning(bench):
+def test_its_snapshot_comes_from_another_voter_or_with_a_warning(bench):
     b, state = cut_off(bench, "etcd0")
+    b.run(b.context.on.action("snapshot"), state)
+    assert b.engine.snapshot_source == "https://10.0.0.2:2379"
+    assert "warning" not in b.context.action_results
+    b.engine.cluster.members[b.engine.cluster.leader()].is_running = False
     b.run(b.context.on.action("snapshot"), state)
     assert "the snapshot lacks" in b.context.action_results["warning"]

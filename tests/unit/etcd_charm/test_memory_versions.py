@@ -4,17 +4,22 @@ import json
 import shutil
 from pathlib import Path
 
+import pytest
+
 from etcd_charm.workload.machine.state import StateStore
 
-RELEASED = Path(__file__).resolve().parents[2] / "fixtures/memory-47ef7f0.json"
-"""Written by that commit's `StateStore`."""
+FIXTURES = Path(__file__).resolve().parents[2] / "fixtures"
+"""Each state file there was written by the `StateStore` of the commit in its name."""
 
 
-def test_version_1_becomes_version_3_and_keeps_every_field(tmp_path):
+@pytest.mark.parametrize("commit", ["47ef7f0", "50802e05"])
+def test_a_released_state_becomes_version_4_and_keeps_every_field(tmp_path, commit):
     """Released charms skip unknown fields only at the top, so nested ones have to stay the same."""
-    path = Path(shutil.copy(RELEASED, tmp_path))
+    released = FIXTURES / f"memory-{commit}.json"
+    path = Path(shutil.copy(released, tmp_path))
     StateStore(path).save(StateStore(path).load())
-    before, after = json.loads(RELEASED.read_text()), json.loads(path.read_text())
-    assert after["version"] == 3
+    before, after = json.loads(released.read_text()), json.loads(path.read_text())
+    assert after["version"] == 4
+    before.pop("version", None)
     assert {name: after[name] for name in before} == before
-    assert StateStore(path).load() == StateStore(RELEASED).load()
+    assert StateStore(path).load() == StateStore(released).load()

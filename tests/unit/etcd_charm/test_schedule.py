@@ -200,10 +200,11 @@ def test_a_snapshot_for_which_there_is_no_room_is_said(bench, monkeypatch):
     )
 
 
-def test_a_leader_that_is_paused_says_that_there_is_no_snapshot(bench):
+def test_a_lone_unit_that_is_paused_says_that_there_is_no_snapshot(bench):
     _, state = scheduled(bench, is_running=False, is_paused=True)
     assert (
-        json.loads(app_bag(state)["snapshot"])["problem"] == "etcd/0, which leads, runs no member"
+        json.loads(app_bag(state)["snapshot"])["problem"]
+        == "etcd/0, which leads, runs no member, and the others have no quorum"
     )
 
 

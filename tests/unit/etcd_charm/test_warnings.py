@@ -84,6 +84,15 @@ def test_qualifies_the_tolerance_when_one_zone_holds_the_quorum(zones, note):
     assert message == f"3 members, tolerates 1 failure{note}"
 
 
+def test_warnings_precede_the_zone_note():
+    known = three()
+    peers = tuple(replace(peer, zone="a", has_low_disk=True) for peer in known.peers)
+    assert app_message(replace(known, zone="a", peers=peers)) == (
+        "3 members, tolerates 1 failure, disk nearly full on etcd/1, etcd/2, "
+        "does not tolerate the loss of zone a (3 members)"
+    )
+
+
 @pytest.mark.parametrize(
     ("found", "note"),
     [

@@ -54,16 +54,18 @@ def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
 
 
 def note_commands(paths: Paths, target: str) -> tuple[list[list[str]], Callable[..., str]]:
-    """Return what is run from now on, and a program that enables units of systemd as it is told."""
+    """Return what is ordered from now on, and a program that enables units of systemd as it is told."""
     commands: list[list[str]] = []
 
     def run(words: list[str], **_: object) -> str:
-        commands.append(words)
+        if "show" not in words:
+            commands.append(words)
         if "enable" in words:
+            name = words[-1] if "." in words[-1] else f"{words[-1]}.service"
             wants = paths.find_unit_file("x").parent / f"{target}.wants"
             wants.mkdir(exist_ok=True)
-            (wants / words[-1]).unlink(missing_ok=True)
-            (wants / words[-1]).symlink_to(wants.parent / words[-1])
+            (wants / name).unlink(missing_ok=True)
+            (wants / name).symlink_to(wants.parent / name)
         if "disable" in words:
             shutil.rmtree(paths.find_unit_file("x").parent / f"{target}.wants")
         return ""

@@ -1,7 +1,7 @@
 """Users, roles and permissions that the charm maintains.
 
-The Juju leader keeps users, roles and the switch as they should be, and records what it did; equal
-texts mean that nothing is to be done. Users come before the switch, so that no client that has a
+The Juju leader keeps users, roles and the switch as they should be, and records what it did.
+`access_drift` compares that record with the cluster. Users come before the switch, so that no client that has a
 certificate is shut out when auth goes on in a running cluster.
 
 Plain http has no certificates. So auth goes off before the first member speaks it, and comes on
@@ -15,7 +15,7 @@ in before it begins to follow.
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from typing import Final, Literal
 
 from etcd_charm.cluster.facts import Access, DataState, Facts, StandbyView, UserSpec
 from etcd_charm.cluster.settings import Settings
@@ -27,6 +27,13 @@ ALL_KEYS: Final = "all-keys"
 """The role that reads and writes every key."""
 READ_ALL_KEYS: Final = "read-all-keys"
 """The role that reads every key. It is created when a user first needs it."""
+ALL_KEY_ROLES: Mapping[str, Literal["read", "readwrite"]] = {
+    ALL_KEYS: "readwrite",
+    READ_ALL_KEYS: "read",
+}
+"""The built-in roles, and their permission on every key."""
+EVERY_KEY = b"\0"
+"""As beginning and as end: from the first key on, without an end."""
 OFF: Final = "off"
 UNKNOWN: Final = "unknown"
 """Recorded before the switch is turned, and for data that came with one of its own, as a snapshot does."""
@@ -76,12 +83,12 @@ def is_user(record: str, name: str) -> bool:
     """Whether somebody of that name is let in: as a user, or because there are none."""
     if not is_on(record):
         return True
-    return name in {user.partition("=")[0] for user in _list_recorded(record)}
+    return name in {user.partition("=")[0] for user in list_recorded(record)}
 
 
 def is_limited_user(record: str, user: UserSpec) -> bool:
     """Whether a user has its own role, on its own prefixes."""
-    return is_on(record) and describe_user(user) in _list_recorded(record)
+    return is_on(record) and describe_user(user) in list_recorded(record)
 
 
 def list_deleted(record: str) -> frozenset[str]:
@@ -89,7 +96,8 @@ def list_deleted(record: str) -> frozenset[str]:
     return frozenset(record.partition(" without ")[2].split(",")) - {""}
 
 
-def _list_recorded(record: str) -> list[str]:
+def list_recorded(record: str) -> list[str]:
+    """Return the users in a record, as `describe_user` writes them."""
     return record.removeprefix("on ").partition(" without ")[0].split(",")
 
 

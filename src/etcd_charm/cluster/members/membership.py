@@ -16,6 +16,7 @@ from etcd_charm.cluster.facts import (
     name_member,
     number_of,
 )
+from etcd_charm.cluster.members import guard
 from etcd_charm.cluster.members.moving import is_unreached
 from etcd_charm.cluster.members.rebuild import describe_hold
 from etcd_charm.cluster.members.rollout import is_restart_due
@@ -175,11 +176,17 @@ def _find_lone_mover(facts: Facts, view: ClusterView) -> str:
 
 def decide_foreign(facts: Facts) -> Plan:
     """Decide for a unit whose storage holds another cluster's data while ours exists."""
-    del facts
-    return Plan(
-        steps=(SetDataAside("it belongs to another cluster"),),
-        waiting=Waiting("joining with empty data", WokenBy.TIMER, PROMOTE_SOON_S),
-    )
+    step = SetDataAside("it belongs to another cluster")
+    if not guard.find_objection(facts, step):
+        waiting = Waiting("joining with empty data", WokenBy.TIMER, PROMOTE_SOON_S)
+        return Plan(steps=(step,), waiting=waiting)
+    if facts.view is None and _is_nobody_left(facts):
+        problem = (
+            "nothing shows that the data here is this cluster's, and no other member is known"
+        )
+        return Plan(blocked=Code.BOOTSTRAP_LOST.report(problem))
+    reason = "keeping its data until a healthy majority confirms that it is not needed"
+    return Plan(waiting=Waiting(reason, WokenBy.TIMER, UNREACHABLE_RETRY_S))
 
 
 def decide_membership(facts: Facts) -> Plan:
@@ -303,8 +310,8 @@ def decide_ghosts(
     since_s = {ghost.member_id: remembered.get(ghost.member_id, facts.now_s) for ghost in ghosts}
     for ghost in ghosts:
         is_old = facts.now_s - since_s[ghost.member_id] >= GHOST_ABSENCE_S
-        if is_old and keeps_quorum_without(view, ghost):
-            step = RemoveMember(ghost.member_id, "its unit is gone")
+        step = RemoveMember(ghost.member_id, "its unit is gone")
+        if is_old and not guard.find_objection(facts, step):
             return step, tuple(sorted(since_s.items()))
     return None, tuple(sorted(since_s.items()))
 

@@ -8,7 +8,7 @@
 | Juju leader | that unit has upgraded | names the next one, unless it is to pause |
 | Juju leader | that unit shows a failure | names no other: the operator rolls back or tries again |
 
-Naming a unit only orders the rollout. The lock is the turn to restart; see `rollout`.
+Naming a unit only orders the rollout. The lock is the turn to restart; see `turns`.
 """
 
 from collections.abc import Iterator

@@ -23,12 +23,13 @@ from etcd_charm.cluster.facts import (
     ClusterView,
     DataState,
     Facts,
+    MemberId,
     MemberView,
     UnitName,
     name_member,
 )
 from etcd_charm.cluster.members import refresh
-from etcd_charm.cluster.members.rollout import holds_turn
+from etcd_charm.cluster.members.turns import holds_turn
 from etcd_charm.cluster.steps import (
     BeginRepair,
     FinishRepair,
@@ -49,6 +50,7 @@ LOG_RESERVE_BYTES: Final = 192 << 20
 """Room for the new member's first log segments."""
 NEXT_STEP_S: Final = 1
 ELECTION_RETRY_S: Final = 10
+SALVAGE: Final = "run restore; without a snapshot, run restore salvage=true"
 
 
 def find_damage(facts: Facts) -> Damage | None:
@@ -56,14 +58,28 @@ def find_damage(facts: Facts) -> Damage | None:
     engine, view, own = facts.engine, facts.view, facts.member
     if engine.data is DataState.DAMAGED:
         return engine.damage
-    if view is None or own is None or not view.has_quorum:
+    if view is None or not view.has_quorum:
+        return None
+    if _is_replaced(facts, view):
+        return Damage(Cause.OUTDATED, "the cluster has removed the member that wrote it")
+    if own is None:
         return None
     if engine.data is DataState.NEW and own.name:
         return Damage(Cause.EMPTY)
     is_outvoted = engine.data is DataState.OURS and own.member_id in facts.diverged
-    if is_outvoted and _has_healthy_majority(facts, view):
+    if is_outvoted and has_healthy_majority(facts, view):
         return Damage(Cause.DIVERGED, "check-consistency found another hash on a majority")
     return None
+
+
+def _is_replaced(facts: Facts, view: ClusterView) -> bool:
+    """Whether the data is that of a member which was replaced since, or was removed as dead."""
+    found, own = facts.engine.identity, facts.member
+    if facts.engine.data is not DataState.OURS or found is None:
+        return False
+    if any(one.member_id == found.member_id for one in view.members):
+        return False
+    return facts.unit in facts.removed_as_dead if own is None else not own.is_reachable
 
 
 def decide_repair(facts: Facts) -> Plan | None:
@@ -71,10 +87,14 @@ def decide_repair(facts: Facts) -> Plan | None:
     damage, view, own = find_damage(facts), facts.view, facts.member
     if damage is None:
         return None
-    if view is None or not _has_healthy_majority(facts, view):
+    if view is None or not has_healthy_majority(facts, view):
         return _decide_without_majority(facts, damage)
     rejoining = Waiting(f"repairing: {damage}", WokenBy.TIMER, NEXT_STEP_S)
+    if own is None and facts.engine.data is DataState.OURS and (found := facts.engine.identity):
+        return Plan(steps=(BeginRepair(MemberId(found.member_id), damage),), waiting=rejoining)
     if own is None:
+        if facts.unit in facts.removed_as_dead and (obstacle := _check_room(facts, view, damage)):
+            return Plan(blocked=obstacle)
         step = SetDataAside(str(damage), is_repair=facts.engine.repairs.is_under_way)
         return Plan(steps=(step,), waiting=rejoining)
     is_serving = facts.engine.data is DataState.OURS
@@ -89,7 +109,7 @@ def decide_repair(facts: Facts) -> Plan | None:
     return Plan(steps=steps, waiting=rejoining, restart_wanted=REPAIR if holds_turn(facts) else "")
 
 
-def _has_healthy_majority(facts: Facts, view: ClusterView) -> bool:
+def has_healthy_majority(facts: Facts, view: ClusterView) -> bool:
     """Whether a majority of the present voters is healthy and caught up without this member.
 
     A member takes part only if a linearizable read through it has just succeeded.
@@ -112,10 +132,13 @@ def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
         # A faulty engine can call sound data damaged on every member, so a rollback must get through.
         waiting = Waiting(f"{damage}: trying the staged engine", WokenBy.TIMER, NEXT_STEP_S)
         return Plan(steps=(refresh.make_upgrade(facts),), waiting=waiting)
-    if view is None and not facts.has_shown_members and not facts.silent_units:
-        problem = f"{damage}, and no other member has a copy"
-        return Plan(blocked=Code.DATA_LOST.report(problem))
-    if view is not None and sum(one.is_reachable for one in view.voters) > len(view.voters) // 2:
+    if _is_only_copy(facts):
+        lost = Code.DATA_LOST.report(f"{damage}, and no other member has a copy")
+        return Plan(blocked=replace(lost, remedy=SALVAGE) if can_salvage(facts) else lost)
+    if (
+        view is not None
+        and sum(one.is_reachable for one in facts.other_voters) > len(view.voters) // 2
+    ):
         reason = f"{damage}: waiting for a healthy majority"
         return Plan(waiting=Waiting(reason, WokenBy.TIMER, ELECTION_RETRY_S))
     return Plan(
@@ -123,6 +146,17 @@ def _decide_without_majority(facts: Facts, damage: Damage) -> Plan:
             f"{damage}, and the members that answer are no majority"
         )
     )
+
+
+def _is_only_copy(facts: Facts) -> bool:
+    return not (facts.other_voters or facts.has_shown_members or facts.silent_units)
+
+
+def can_salvage(facts: Facts) -> bool:
+    """Whether this unit has the only copy of the data, and `raftkvctl salvage` may read most of it."""
+    damage = facts.engine.damage
+    is_damaged = damage is not None and damage.cause is Cause.DAMAGED
+    return is_damaged and facts.settings.engine == "raftkv" and _is_only_copy(facts)
 
 
 def _find_obstacle(
@@ -136,6 +170,10 @@ def _find_obstacle(
         return Code.REPAIRED_TOO_OFTEN.report(
             f"{damage}, after {earlier} repairs in a week", unit=facts.unit
         )
+    return _check_room(facts, view, damage)
+
+
+def _check_room(facts: Facts, view: ClusterView, damage: Damage) -> Condition | None:
     # The leader's snapshot and the store that is built from it exist side by side for a moment.
     needed = 2 * max(one.db_size_bytes for one in view.members) + LOG_RESERVE_BYTES
     disk = facts.engine.disk

@@ -1,19 +1,13 @@
 """Rolling restarts: one member at a time, while all others are healthy.
 
-Each unit shows in its databag that it wants to restart. The Juju leader grants a turn, which has
-a number; the holder restarts when it reads the turn as committed, and gives it back by showing
-its number. Only that ends a turn. A leader must not conclude from a databag without a wish that
-the holder is done: a new leader has not heard of every databag yet, and what it has heard may be
-older than the wish (the simulation found both). A turn is also over when its holder is gone.
-
 A new configuration or engine takes effect in such a restart only: until then the machine starts what
-it has. No turn is needed for a restart that interrupts nobody.
+it has. `guard` lists the restarts that need no turn.
 """
 
-from etcd_charm.cluster.ages import has_passed
-from etcd_charm.cluster.facts import NO_MEMBER, Facts, MemberView, Turn, name_member, number_of
+from etcd_charm.cluster.facts import Facts, MemberView, name_member
 from etcd_charm.cluster.interfaces.access import UNKNOWN, is_about_to_follow
-from etcd_charm.cluster.members import refresh
+from etcd_charm.cluster.members import guard, refresh
+from etcd_charm.cluster.members.turns import holds_turn
 from etcd_charm.cluster.steps import RestartMember, Step, Waiting, WokenBy
 from etcdwire.data_classes import frozen
 
@@ -21,8 +15,6 @@ UNHEALTHY_RETRY_S = 10
 """Another member may be in the middle of its own restart."""
 TURN_COMMIT_S = 1
 """A turn that the leader grants itself is committed at the end of the hook."""
-ELECTION_S = 60
-"""Members that run and have elected nobody in this time will not without a change."""
 
 
 @frozen
@@ -36,7 +28,6 @@ class RestartDecision:
 
 def decide_restart(facts: Facts) -> RestartDecision:
     """Decide whether this unit restarts now, waits for its turn, or has no wish."""
-    engine = facts.engine
     if not is_restart_due(facts):
         return RestartDecision()
     upgrades = may_upgrade(facts)
@@ -48,16 +39,7 @@ def decide_restart(facts: Facts) -> RestartDecision:
         who = WokenBy.TIMER if facts.is_leader else WokenBy.PEER
         waiting = Waiting("letting in no limited users before it follows", who, TURN_COMMIT_S)
         return RestartDecision(wanted=facts.wanted, waiting=waiting)
-    is_learner = facts.member is not None and facts.member.is_learner
-    has_quorum = facts.view is not None and facts.view.has_quorum
-    is_way_out = upgrades and (engine.upgrade.is_on_trial or not has_quorum)
-    if (
-        is_alone(facts)
-        or is_learner
-        or is_way_out
-        or _awaits_quorum(facts)
-        or _cannot_elect(facts)
-    ):
+    if not guard.needs_turn(facts, step):
         return RestartDecision(step=step, waiting=follow_up)
     if full := _list_full(facts):
         # It shows no wish meanwhile: a member without room needs a turn to move to other storage.
@@ -97,7 +79,7 @@ def may_upgrade(facts: Facts) -> bool:
         return False
     if facts.view is not None and facts.view.has_quorum:
         return record.unit == facts.unit or engine.is_crashing
-    return engine.is_crashing or record.skips_checks or _cannot_elect(facts)
+    return engine.is_crashing or record.skips_checks or guard.cannot_elect(facts)
 
 
 def _list_full(facts: Facts) -> tuple[str, ...]:
@@ -133,50 +115,6 @@ def _is_sought(facts: Facts) -> bool:
     return view.voters == (own,)
 
 
-def _awaits_quorum(facts: Facts) -> bool:
-    """Whether there is no quorum, and this member does not come to serve with the files that it has.
-
-    Then no turn is ever granted, and its restart may be what all wait for. It interrupts no client.
-    The same holds for one in plain http whose data came with auth on, as a snapshot's may.
-
-    A member that merely waits for other machines to boot keeps its files for a minute. It keeps them for
-    good beside a member that crashes, because the change may be what makes that one crash.
-    """
-    engine = facts.engine
-    if facts.view is not None and facts.view.has_quorum:
-        return False
-    crashing = {peer.unit for peer in facts.peers if peer.is_crashing} & facts.units_alive
-    return engine.is_locked or engine.is_crashing or (engine.is_stuck and not crashing)
-
-
-def _cannot_elect(facts: Facts) -> bool:
-    """Whether a majority runs, and has had no leader for long.
-
-    The change may be the remedy: a longer `election_timeout` beside slow disks, or another engine. The
-    others would never be healthy before it. Without a majority a restart gains nothing, and ends the
-    reads that this member still serves.
-
-    The change may as well be what keeps a member from starting. The others then keep what they have: one
-    that hangs may go on, and would find nobody left to vote with. Only voters tell that: a learner that
-    starts without a leader may not come to answer, whatever its files say.
-    """
-    view, own, since_s = facts.view, facts.member, facts.engine.no_quorum_since_s
-    if view is None or view.leader_id != NO_MEMBER or own is None or not own.is_reachable:
-        return False
-    failing = {peer.unit for peer in facts.peers if peer.has_not_started} & facts.units_alive
-    if {voter.name for voter in view.voters}.intersection(map(name_member, failing)):
-        return False
-    # An etcd that has restarted takes connections, and answers only once it has a quorum.
-    running = sum(voter.is_reachable or voter.is_slow for voter in view.voters)
-    is_lasting = bool(since_s) and has_passed(ELECTION_S, since_s, facts.now_s)
-    return is_lasting and running > len(view.voters) // 2
-
-
-def is_alone(facts: Facts) -> bool:
-    """Whether this unit is the only member, so that its restart waits for no other."""
-    return facts.view is not None and len(facts.view.members) == 1 and facts.member is not None
-
-
 def are_others_healthy(facts: Facts) -> bool:
     """Whether every other member votes and takes part."""
     if facts.view is None or not facts.view.has_quorum:
@@ -207,44 +145,8 @@ def _is_healthy(member: MemberView) -> bool:
     return member.takes_part and not member.is_learner
 
 
-def holds_turn(facts: Facts) -> bool:
-    """Whether this unit has a turn that it has not given back."""
-    turn = facts.record.turn
-    return turn is not None and turn.unit == facts.unit and turn.number > facts.shown.turn_done
-
-
 def decide_return(facts: Facts, decision: RestartDecision) -> int:
     """Return the number of the turn that this unit gives back with this hook, or its last one."""
     if facts.record.turn is not None and holds_turn(facts) and not decision.wanted:
         return facts.record.turn.number
     return facts.shown.turn_done
-
-
-def decide_turn(facts: Facts, own_wish: str) -> Turn | None:
-    """Return the turn that the Juju leader grants now, if any."""
-    if not facts.is_leader or _is_turn_in_use(facts):
-        return None
-    wishing = {peer.unit for peer in facts.peers if peer.restart_wanted} & facts.units_known
-    if own_wish:
-        wishing |= {facts.unit}
-    if not wishing:
-        return None
-    number = facts.record.turn.number + 1 if facts.record.turn else 1
-    return Turn(min(wishing, key=number_of), number)
-
-
-def waits_for_leaver(facts: Facts) -> bool:
-    """Whether the holder of the turn is on its way out: no event announces that it is gone."""
-    turn = facts.record.turn
-    is_held = facts.is_leader and turn is not None and _is_turn_in_use(facts)
-    return is_held and turn is not None and turn.unit not in facts.units_alive
-
-
-def _is_turn_in_use(facts: Facts) -> bool:
-    turn = facts.record.turn
-    if turn is None or turn.unit not in facts.units_known:
-        return False
-    if turn.unit == facts.unit:
-        return turn.number > facts.shown.turn_done
-    done = {peer.unit: peer.turn_done for peer in facts.peers}
-    return turn.number > done.get(turn.unit, 0)

@@ -12,7 +12,7 @@ from typing import Final
 
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.facts import Facts
-from etcd_charm.cluster.members.rollout import is_alone
+from etcd_charm.cluster.members.guard import is_alone
 from etcd_charm.cluster.steps import Plan, StartJoiner, StartMember
 
 REPAIRING_RELEASE: Final = (3, 5, 26)

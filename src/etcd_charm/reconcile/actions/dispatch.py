@@ -14,9 +14,15 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.reconcile.actions import drills, snapshots
 from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 from etcd_charm.reconcile.actions.table import ACTIONS, Needs
+from etcd_charm.reconcile.own_events import limiting_time
+from kvclient import KvClientError
 from kvclient.archive import ArchiveError
 
 logger = logging.getLogger(__name__)
+
+JOB_S = 1800
+JOB_S_PER_GIB = 900
+"""A job's time limit grows with the quota. With the default quota it is an hour."""
 
 
 def run_action(context: ActionContext, name: str, event: ops.ActionEvent) -> None:
@@ -31,7 +37,7 @@ def run_action(context: ActionContext, name: str, event: ops.ActionEvent) -> Non
         if action.schedules_hook:
             context.reconciler.wake(f"after the action {name}")
         action.handler(replace(context, needs_goal_state=action.needs is not Needs.NOTHING), event)
-    except (ActionRefused, Retry, NeedsOperator, ArchiveError) as problem:
+    except (ActionRefused, Retry, NeedsOperator, ArchiveError, KvClientError) as problem:
         event.fail(str(problem))
     except OSError as error:
         place = f"{error.filename}: " if error.filename else ""
@@ -51,9 +57,11 @@ def run_job(context: ActionContext, job: Job) -> None:
     """Run a backup job that a timer or an earlier hook has started."""
     context = replace(context, needs_goal_state=False)
     try:
-        if job is Job.RESTORE_DRILL:
-            drills.run_if_due(context)
-        else:
-            snapshots.take_scheduled(context, job)
-    except Retry as obstacle:
+        settings = context.reconciler.read_juju(needs_goal_state=False).settings
+        with limiting_time(JOB_S + JOB_S_PER_GIB * settings.quota_bytes // 2**30):
+            if job is Job.RESTORE_DRILL:
+                drills.run_if_due(context)
+            else:
+                snapshots.take_scheduled(context, job)
+    except (Retry, NeedsOperator) as obstacle:
         logger.warning("no %s: %s", job.value.replace("_", " "), obstacle)

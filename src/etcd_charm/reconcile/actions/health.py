@@ -13,6 +13,10 @@ from etcd_charm.reconcile.actions.context import ActionContext, ActionRefused
 
 def check_health(context: ActionContext, event: ops.ActionEvent) -> None:
     juju, facts = context.probe()
+    if not facts.is_leader:  # the leader checks at every look
+        facts = context.reconciler.check_access(facts)
+        if facts.clients.drift:
+            context.reconciler.wake_peers("access has changed")
     context.reconciler.keep_observation(juju, facts)
     report = status.describe_service(facts, decide(facts))
     lines, failing = [], set(map(name_member, facts.internal_errors))

@@ -30,6 +30,7 @@ from etcd_charm.reconcile.actions.context import (
     limit_lines,
 )
 from etcd_charm.reconcile.actions.params import PointParams, path_field
+from etcd_charm.reconcile.actions.salvaging import open_salvaged
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
@@ -64,6 +65,7 @@ class SourceParams(PointParams):
 @dataclass
 class RestoreParams(SourceParams):
     target: Path = path_field(HOME)
+    salvage: bool = False
     skip_backup: bool = False
     allow_revision_rollback: bool = False
     cancel: bool = False
@@ -109,7 +111,8 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
         raise ActionRefused("this unit is paused: run the action resume first")
     order = Restore(secrets.token_hex(4), juju.unit, make_token(), gathers=True)
     # Its time counts from when all is ready: to prepare large data takes long.
-    with _find_source(context, event, params) as (source, warning):
+    salvaged = open_salvaged(context, event, facts) if params.salvage else None
+    with salvaged or _find_source(context, event, params) as (source, warning):
         options = _read_restore_options(params, facts, order, source)
         context.reconciler.adopt_options(juju)
         report = context.workload.snapshots.prepare_restore(wanted, juju.storage, options)

@@ -9,6 +9,7 @@ from pathlib import Path
 import ops
 
 from etcd_charm.cluster.backups.jobs import Job, is_trigger_due, record_snapshot
+from etcd_charm.cluster.backups.source import choose_source
 from etcd_charm.cluster.backups.status import describe_drill
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator, Retry
@@ -66,29 +67,11 @@ class TargetParams(Params):
     target: Path = path_field(SNAPSHOT_FOLDER)
 
 
-def _is_cut_off(facts: Facts) -> bool:
-    """Whether this unit's member may lack acknowledged writes, as far as it sees the others."""
-    if facts.view is None or not facts.view.has_quorum:
-        return True
-    return facts.member is not None and facts.member.is_cut_off
-
-
-def _demand_voter(facts: Facts) -> None:
-    """Leave snapshots to the voters while they have a quorum: nothing tells how far behind a learner is.
-
-    Raises:
-        Retry: this unit's member runs, and is none of them.
-    """
-    is_voter = facts.member is not None and not facts.member.is_learner
-    if facts.engine.is_running and not is_voter and not _is_cut_off(facts):
-        raise Retry("this unit has not joined yet, and may lack data: run this on another unit")
-
-
 def take_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     juju, facts = context.observe()
-    if not facts.engine.is_running or facts.member is None:
-        raise ActionRefused("this unit has no running member")
-    _demand_voter(facts)
+    source = choose_source(facts)
+    if not source and (not facts.engine.is_running or facts.member is None):
+        raise ActionRefused("this unit has no running member, and the others have no quorum")
     demand_filled(facts)
     target = event.load_params(TargetParams).target
     _update_archiver(context, juju, facts)
@@ -96,8 +79,8 @@ def take_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
     second = choose_second(facts.unit, facts.units_known, int(now_s))
     context.workload.host.sleep(second - now_s)
     new_folder = describe_new_folder(target)
-    written, place = _save(context, facts, target, second)
-    add_warnings(event, CUT_OFF if _is_cut_off(facts) else "", new_folder)
+    written, place = _save(context, facts, source or facts.serving_url, target, second)
+    add_warnings(event, "" if source else CUT_OFF, new_folder)
     shown = {
         "path": str(written.path),
         "sha256": written.sha256,
@@ -130,10 +113,10 @@ def _update_archiver(context: ActionContext, juju: JujuFacts, facts: Facts) -> N
 
 
 def _save(
-    context: ActionContext, facts: Facts, target: Path, second: int
+    context: ActionContext, facts: Facts, url: str, target: Path, second: int
 ) -> tuple[SnapshotFile, str]:
     """Write a snapshot; return where in the cluster's history it is, too."""
-    workload, url = context.workload, facts.serving_url
+    workload = context.workload
     first = workload.api.read_revision([url])
     written = workload.snapshots.save_snapshot(url, target, second)
     # During a rebuild no branch is recorded for what the survivor has.
@@ -167,9 +150,8 @@ def take_scheduled(context: ActionContext, job: Job) -> None:
             return
     if facts.record.restore is not None or facts.record.rebuild is not None:
         raise Retry("a restore or a rebuild is under way")
-    if facts.engine.is_running and _is_cut_off(facts):
+    if facts.engine.is_running and not choose_source(facts):
         raise Retry("this member has no quorum")
-    _demand_voter(facts)
     demand_filled(facts)
     bag = context.lead(juju)
     problem, is_compared = "", False
@@ -192,15 +174,16 @@ def _try_scheduled(context: ActionContext, juju: JujuFacts, facts: Facts, job: J
         raise NeedsOperator(
             Code.BACKUP_FAILING, "wrong option " + "; ".join(map(str, juju.problems))
         )
-    if not facts.engine.is_running:
-        raise Retry(f"{juju.unit}, which leads, runs no member")
+    source = choose_source(facts)
+    if not source:
+        raise Retry(f"{juju.unit}, which leads, runs no member, and the others have no quorum")
     workload = context.workload
     _update_archiver(context, juju, facts)
-    taken, place = _save(context, facts, UNVERIFIED_FOLDER, int(time.time()))
+    taken, place = _save(context, facts, source, UNVERIFIED_FOLDER, int(time.time()))
     workload.snapshots.keep_snapshot(taken.path, UNVERIFIED_FOLDER, 1)
     context.reconciler.adopt_options(juju)
     proof = workload.snapshots.verify_snapshot(wanted, juju.storage, taken.path)
-    is_compared = _compare(context, facts, proof)
+    is_compared = _compare(context, source, proof)
     retention = juju.settings.retention
     kind = Kind.DAILY if juju.settings.has_default_schedule else Kind.SCHEDULED
     kind = Kind.TRIGGERED if job is Job.TRIGGERED_SNAPSHOT else kind
@@ -216,7 +199,7 @@ def _try_scheduled(context: ActionContext, juju: JujuFacts, facts: Facts, job: J
     return is_compared
 
 
-def _compare(context: ActionContext, facts: Facts, proof: Proof) -> bool:
+def _compare(context: ActionContext, url: str, proof: Proof) -> bool:
     """Return whether the live member confirms a snapshot's data. After a compaction it cannot tell.
 
     Raises:
@@ -224,7 +207,7 @@ def _compare(context: ActionContext, facts: Facts, proof: Proof) -> bool:
     """
     if not proof.hash:
         return False
-    live = hash_at(context.workload.maintenance, facts.serving_url, proof.revision)
+    live = hash_at(context.workload.maintenance, url, proof.revision)
     if live.revision != proof.revision or live.compact_revision != proof.compact_revision:
         return False
     if live.hash != proof.hash:

@@ -43,7 +43,7 @@ class Action(NamedTuple):
     handler: Callable[[ActionContext, ops.ActionEvent], None]
     needs: Needs = Needs.USABLE_OPTIONS
     schedules_hook: bool = False
-    """It changes the machine in several steps, which a hook completes if the action is interrupted."""
+    """If the action is interrupted, a hook completes its steps or deletes its temporary files."""
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
@@ -67,16 +67,16 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "promote": Action(members.promote_standby),
     "rebuild-cluster": Action(members.rebuild_cluster, Needs.VALID_OPTIONS),
     "remove-member": Action(members.remove_member, Needs.GOAL_STATE),
-    "restore": Action(restoring.restore, Needs.VALID_OPTIONS),
-    "restore-drill": Action(drills.run_drill),
+    "restore": Action(restoring.restore, Needs.VALID_OPTIONS, schedules_hook=True),
+    "restore-drill": Action(drills.run_drill, schedules_hook=True),
     "resume": Action(members.resume, schedules_hook=True),
     "resume-refresh": Action(refresh.resume_refresh),
-    "revert": Action(reverting.revert_prefix),
+    "revert": Action(reverting.revert_prefix, schedules_hook=True),
     "revoke-client-certificate": Action(credentials.revoke_certificate, schedules_hook=True),
     "rotate-ca": Action(credentials.rotate_ca, schedules_hook=True),
     "rotate-certificates": Action(credentials.rotate_certificates, schedules_hook=True),
     "snapshot": Action(snapshots.take_snapshot, Needs.NOTHING),
     "status-detail": Action(health.list_conditions, Needs.NOTHING),
     "transfer-leadership": Action(members.transfer_leadership, Needs.NOTHING),
-    "verify-snapshot": Action(restoring.verify_snapshot),
+    "verify-snapshot": Action(restoring.verify_snapshot, schedules_hook=True),
 }

@@ -11,6 +11,7 @@ from dataclasses import fields as list_fields
 from typing import Any, Final
 
 from etcd_charm.cluster.backups.records import SnapshotRecord
+from etcd_charm.cluster.damage import AccessRepair
 from etcd_charm.cluster.facts import (
     NO_MEMBER,
     AppRecord,
@@ -53,6 +54,10 @@ ROTATION: Final = "rotation"
 REFRESH: Final = "refresh"
 """The rollout of an engine: a `Refresh` as JSON."""
 ACCESS: Final = "access"
+ACCESS_REPAIR: Final = "access-repair"
+"""When the charm last restored its users and roles, and what had changed: JSON."""
+DEAD_UNITS: Final = "dead-units"
+"""The units whose members the charm has removed as dead, or is about to."""
 SNAPSHOT: Final = "snapshot"
 OPTIONS: Final = "options"
 """The last options of which none was wrong, as JSON: all units keep to them beside a wrong one."""
@@ -123,6 +128,8 @@ REPAIRED: Final = "repaired"
 """When this unit last replaced its data, as Unix time."""
 DIVERGED: Final = "diverged"
 """IDs of the members that differed from a majority when this unit last ran `check-consistency`."""
+PAUSED: Final = "paused"
+"""`yes` or `no`."""
 REACHED: Final = "reached"
 NONCE: Final = "nonce"
 """Names the last change of the cluster that this unit made: its new value gives all others a hook."""
@@ -233,6 +240,17 @@ def decode_rotated(bag: Mapping[str, str]) -> Rotated | None:
 def encode_rotated(rotated: Rotated) -> str:
     """Return that as the databag holds it."""
     return json.dumps({"plane": rotated.plane, "ended": str(rotated.ended_s)})
+
+
+def decode_access_repair(bag: Mapping[str, str]) -> AccessRepair | None:
+    """Return the last repair of users and roles."""
+    fields = decode_object(bag, ACCESS_REPAIR)
+    return AccessRepair(int(fields["at"]), fields["drift"]) if fields else None
+
+
+def encode_access_repair(repair: AccessRepair) -> str:
+    """Return that as the databag holds it."""
+    return json.dumps({"at": str(repair.at_s), "drift": repair.drift})
 
 
 @frozen
@@ -352,6 +370,8 @@ def decode_record(bag: Mapping[str, str]) -> AppRecord:
         rotated=decode_rotated(bag),
         snapshot=decode_snapshot(bag),
         access=bag.get(ACCESS, ""),
+        access_repair=decode_access_repair(bag),
+        dead_units=frozenset(map(UnitName, bag.get(DEAD_UNITS, "").split())),
         round_trip_ms=int(bag.get(ROUND_TRIP) or "0"),
         refresh=decode_refresh(bag),
         turn=decode_turn(bag),
@@ -361,6 +381,9 @@ def decode_record(bag: Mapping[str, str]) -> AppRecord:
 def decode_own(bag: Mapping[str, str]) -> OwnRecord:
     """Return what this unit's own databag shows."""
     return OwnRecord(
+        member_id=MemberId(int(bag.get(MEMBER_ID) or "0", 16)),
+        serving_url=bag.get(CLIENT_URL, ""),
+        is_paused=bag.get(PAUSED) == "yes",
         restore_step=bag.get(RESTORE_STEP, ""),
         rotation_step=bag.get(ROTATION_STEP, ""),
         client_trust=frozenset(bag.get(CLIENT_TRUST, "").split()),
@@ -387,6 +410,7 @@ def decode_peer(unit: str, bag: Mapping[str, str]) -> PeerUnit:
         rotation_step=bag.get(ROTATION_STEP, ""),
         restore_step=bag.get(RESTORE_STEP, ""),
         has_bad_disk=bool(bag.get(BAD_DISK)),
+        is_paused=bag[PAUSED] == "yes" if PAUSED in bag else None,
         repaired_s=int(bag.get(REPAIRED) or "0"),
         has_low_disk=bool(bag.get(LOW_DISK)),
         lacks_room_for_copy=bool(bag.get(NO_ROOM_FOR_COPY)),

@@ -12,7 +12,7 @@ import base64
 import hashlib
 import json
 import lzma
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -42,7 +42,7 @@ class Monitoring:
         self._charm = charm
         self._host = host
 
-    def tell(self, juju: JujuFacts) -> None:
+    def tell(self, juju: JujuFacts, dead_units: Sequence[str]) -> None:
         """Write what differs, and show the charm's metrics as long as an agent is related.
 
         Raises:
@@ -56,7 +56,7 @@ class Monitoring:
                 bag[KEY] = text
         _, port = juju.settings.metrics_ports if relations else (0, 0)
         backups = summarise_backups(self._charm, juju.settings, juju.record)
-        self._host.show_metrics(juju.unit, port, backups, juju.user_ends_s)
+        self._host.show_metrics(juju.unit, port, backups, juju.user_ends_s, dead_units)
 
     def _describe(self, ports: tuple[int, int]) -> dict[str, object]:
         charm, model = self._charm, self._charm.model

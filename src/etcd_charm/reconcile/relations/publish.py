@@ -92,6 +92,7 @@ class Publisher:
             bags.write(bag, {bags.REVISION: str(writes.revision)})
         if writes.turn is not None:
             bags.write(bag, {bags.TURN: bags.encode_turn(writes.turn)})
+        bags.write(bag, _encode_repairs(writes))
 
     def recover_issued(self, issued: str) -> None:
         """Record certificates of actions that were cut short, or of units that go: they are valid."""
@@ -161,6 +162,7 @@ class Publisher:
             bags.INTERNAL_ERROR: facts.engine.internal_error,
             bags.ENGINE: bags.encode_refresh(facts.engine.upgrade),
             bags.REPAIRED: _number(facts.engine.repairs.last_s),
+            bags.PAUSED: "yes" if facts.engine.is_paused else "no",
             bags.REACHED: " ".join(sorted(facts.reached)),
             bags.ROTATION_STEP: rotation.describe_step(facts),
             bags.REBUILD_STEP: rebuild.describe_step(facts),
@@ -315,6 +317,15 @@ class Publisher:
         for port in self._ports if served else ():
             if port.protocol == "tcp" and port.port not in served:
                 self._charm.unit.close_port("tcp", port.port)
+
+
+def _encode_repairs(writes: AppWrites) -> dict[str, str]:
+    content = {}
+    if writes.access_repair is not None:
+        content[bags.ACCESS_REPAIR] = bags.encode_access_repair(writes.access_repair)
+    if writes.dead_units is not None:
+        content[bags.DEAD_UNITS] = " ".join(sorted(writes.dead_units))
+    return content
 
 
 def _describe_start(facts: Facts) -> str:

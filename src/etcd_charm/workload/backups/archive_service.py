@@ -21,7 +21,7 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.backups import room, snapshots
 from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.interface import Archiving
-from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
+from etcd_charm.workload.engines.service import is_enabled, is_stopped, keep_files, reload_units
 from etcd_charm.workload.machine import charm_metrics, host
 from etcd_charm.workload.machine.http_proxy import find_proxy
 from etcd_charm.workload.machine.paths import Paths
@@ -51,6 +51,12 @@ def read_order(path: Path) -> Archiving:
     return Archiving(**{**found, "bucket": Bucket(**bucket), "urls": tuple(found["urls"])})
 
 
+def _find_order(paths: Paths) -> Archiving | None:
+    with contextlib.suppress(FileNotFoundError, ValueError):
+        return read_order(paths.archive / ORDER)
+    return None
+
+
 def read_proxy(path: Path) -> str:
     """Return the URL of the proxy in an order, or an empty string if it has none."""
     reads = json.loads(path.read_text())["reads"]
@@ -60,9 +66,8 @@ def read_proxy(path: Path) -> str:
 def judge_report(paths: Paths, now_s: int) -> ArchiveReport:
     """Return how the archiver is. One that is stopped, hangs or keeps crashing says nothing itself."""
     report, file = read_report(paths.archive), paths.archive / ORDER
-    if report.problem or not file.is_file():
+    if report.problem or not (order := _find_order(paths)):
         return report
-    order = read_order(file)
     since_s = max(charm_metrics.read_archive(paths), int(file.stat().st_mtime))
     if not order.collects or now_s - since_s < order.age_s + SILENT_S:
         return report
@@ -85,18 +90,18 @@ def keep(paths: Paths, unit: str, wanted: Archiving) -> None:
         host.run_program(["systemctl", "restart", "--no-block", SERVICE])
 
     files = {paths.archive / ORDER: (order, 0o600), file: (text, 0o644)}
-    keep_files(paths, SERVICE, files, restart, is_due=not is_enabled(file, "multi-user.target"))
+    is_due = not is_enabled(file, "multi-user.target") or (wanted.collects and is_stopped(SERVICE))
+    keep_files(paths, SERVICE, files, restart, is_due=is_due)
 
 
 def end(paths: Paths, unit: str, *, brings_rest: bool) -> None:
     """Take no more changes. The service goes on with the rest that is here, or is dropped."""
     paths.archive_metrics.unlink(missing_ok=True)
     has_rest = next(paths.archive.glob(f"{SPOOL}/*/*{SUFFIX}"), None) is not None
-    if brings_rest and (paths.archive / ORDER).is_file():
-        order = read_order(paths.archive / ORDER)
-        if order.collects or has_rest:  # one that runs may still have some in memory
-            keep(paths, unit, replace(order, collects=False))
-            return
+    order = _find_order(paths) if brings_rest else None
+    if order and (order.collects or has_rest):  # one that runs may still have some in memory
+        keep(paths, unit, replace(order, collects=False))
+        return
     file = paths.find_unit_file(SERVICE)
     if file.exists():
         with contextlib.suppress(host.ProgramFailed):

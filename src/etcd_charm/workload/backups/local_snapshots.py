@@ -5,11 +5,12 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from etcd_charm.workload.backups import restoring, snapshots, v2_keys
+from etcd_charm.workload.backups import restoring, salvage, snapshots, v2_keys
 from etcd_charm.workload.engines.interface import (
     Proof,
     RestoreOptions,
     RestoreReport,
+    Salvaged,
     SnapshotFile,
     Wanted,
 )
@@ -26,15 +27,18 @@ class LocalSnapshots:
     def __init__(self, service: LocalService) -> None:
         self._service = service
 
-    def save_snapshot(self, own_url: str, target: Path, second: int) -> SnapshotFile:
+    def save_snapshot(self, url: str, target: Path, second: int) -> SnapshotFile:
         machine = self._service.machine
         snapshots.demand_folder(target)
         snapshots.demand_outside(machine.paths.data, target)
         tree = None
         if not machine.engine.keeps_v2_in_snapshot:
-            tree = v2_keys.read_tree(own_url, machine.admin.tls)
-        stream = partial(machine.admin.save_snapshot, own_url)
+            tree = v2_keys.read_tree(url, machine.admin.tls)
+        stream = partial(machine.admin.save_snapshot, url)
         return snapshots.pack_snapshot(stream, target, tree, machine.paths.data, second)
+
+    def salvage(self, target: Path) -> Salvaged:
+        return salvage.salvage(self._service.machine, target)
 
     def open_snapshot(self, path: Path) -> IO[bytes]:
         return path.open("rb")

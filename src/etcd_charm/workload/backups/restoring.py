@@ -53,6 +53,8 @@ NO_QUOTA = -1
 """What fits is for the serving member to say: an alarm of a throw-away one would stay in the data."""
 START_TRIES = 10
 """Hooks of half a minute each: what does not serve by then goes back."""
+PROOF = "etcd-proof-"
+"""Begins the name of the folder with a throw-away member's configuration."""
 UNPACKED = ".restore-"
 """What the names of folders begin with in which a snapshot is tried."""
 SCRATCH = ".snapshot-"
@@ -293,7 +295,7 @@ def _run_member(
 ) -> Iterator[tuple[str, ClientTLS, Proof]]:
     """Give the URL of a throw-away member once it leads, how to reach it, and what it says."""
     client_port, peer_port = find_ports(2)
-    with tempfile.TemporaryDirectory(prefix="etcd-proof-") as directory:
+    with tempfile.TemporaryDirectory(prefix=PROOF) as directory:
         security = _make_security(machine.paths, wanted, Path(directory))
         client_url = f"{'https' if security else 'http'}://127.0.0.1:{client_port}"
         peer_url = f"http://127.0.0.1:{peer_port}"

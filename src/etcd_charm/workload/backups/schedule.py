@@ -10,7 +10,7 @@ from pathlib import Path
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.settings import Problem
 from etcd_charm.workload.engines.service import (
-    is_enabled,
+    is_in_service,
     keep_files,
     list_dispatch_command,
     reload_units,
@@ -19,7 +19,7 @@ from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
 JOB_S = 3600
-"""The time limit of a job. `juju-exec` can hang for good if it is called during a refresh (LP 2055184),
+"""The time limit of a job's `juju-exec`, which can hang for good if it is called during a refresh (LP 2055184),
 and systemd starts no job again while it is still running."""
 SPREAD_S = 30
 """Timers of all models on a cloud that say `daily` need not fire in the same second."""
@@ -96,4 +96,4 @@ def keep_timer(paths: Paths, unit: str, calendar: str) -> None:
         host.run_program(["systemctl", "restart", timer.name])
 
     files = {service: (job, 0o644), timer: (text, 0o644)}
-    keep_files(paths, timer.name, files, restart, is_due=not is_enabled(timer, "timers.target"))
+    keep_files(paths, timer.name, files, restart, is_due=not is_in_service(timer, "timers.target"))

@@ -6,8 +6,10 @@ is the one that it replaced, kept for a rollback that needs no installation.
 """
 
 import json
+import os
 import re
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +20,8 @@ STAGED: Final = "staged"
 PREVIOUS: Final = "previous"
 COMPLETE_MARK: Final = "complete"
 """Written last: a directory without it is a half-made one and is made again."""
+CONTENTS: Final = "contents.json"
+"""The size of each file of a build, by its relative path."""
 SYNC_TIMEOUT_S: Final = 900.0
 """It takes along whatever else waits for that disk."""
 
@@ -28,8 +32,26 @@ def is_complete(target: Path) -> bool:
     return mark.is_file() and mark.stat().st_size > 0
 
 
+def is_intact(target: Path) -> bool:
+    """Whether a build still has every file that was installed. Those of earlier charms cannot tell."""
+    with suppress(OSError, ValueError):
+        sizes: dict[str, int] = json.loads((target / CONTENTS).read_bytes())
+        has_all = all(os.lstat(f"{target}/{name}").st_size == size for name, size in sizes.items())
+        return has_all and bool(read_version(target))
+    return False
+
+
 def mark_complete(target: Path, version: str) -> None:
     """Say that the directory of a build is whole, once all of it is on the disk."""
+    files = (path for path in target.rglob("*") if path.is_symlink() or path.is_file())
+    sizes = {
+        str(path.relative_to(target)): path.lstat().st_size
+        for path in files
+        if path.suffix != ".pyc"
+    }
+    for name in (CONTENTS, COMPLETE_MARK):
+        sizes.pop(name, None)
+    host.write_file(target / CONTENTS, json.dumps(sizes), mode=0o644)
     host.run_program(["sync", "-f", str(target)], timeout_s=SYNC_TIMEOUT_S)
     host.write_file(target / COMPLETE_MARK, json.dumps({"version": version}) + "\n", mode=0o644)
 
@@ -74,6 +96,7 @@ class Builds:
 
         A process needs its own build to the end, for modules that it loads late.
         """
+        host.restore_owner(self._root, "root", enters=lambda name: name != "__pycache__")
         self._link(STAGED, target)
         if not is_complete(self.current):
             self.activate()

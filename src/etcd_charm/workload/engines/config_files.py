@@ -170,6 +170,18 @@ def write_service(paths: Paths, engine: Engine, files: Rendered) -> None:
     service.keep_files(paths, "engine", unit, service.reload_units)
 
 
+def keep_service(paths: Paths, engine: Engine) -> bool:
+    """Restore the owner and mode of those files; return `False` if one is missing or empty."""
+    for file, mode, group in (
+        (paths.config, 0o640, USER),
+        (paths.find_unit_file(engine.service), 0o644, "root"),
+    ):
+        if not file.is_file() or not (content := file.read_bytes()):
+            return False
+        host.write_file(file, content, mode=mode, group=group)
+    return True
+
+
 def list_follow_options(paths: Paths, followed: Followed | None) -> dict[str, str]:
     """Return the options that name the cluster to follow, and the files with credentials."""
     if followed is None:

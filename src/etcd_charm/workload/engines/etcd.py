@@ -22,14 +22,21 @@ from typing import Final
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
+from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.members.versions import find_misfit, find_missed_repair, parse_version
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.backups.snapshots import read_revision
 from etcd_charm.workload.backups.v2_keys import connect
-from etcd_charm.workload.engines import etcd_log
-from etcd_charm.workload.engines.builds import CURRENT, Builds, is_complete, mark_complete
+from etcd_charm.workload.engines import etcd_log, log_heads
+from etcd_charm.workload.engines.builds import (
+    CURRENT,
+    Builds,
+    is_intact,
+    mark_complete,
+    read_version,
+)
 from etcd_charm.workload.engines.etcd_certificates import Reader
 from etcd_charm.workload.engines.etcd_program import list_variables
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
@@ -37,6 +44,7 @@ from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import StateStore
 from kvbackup.tar_files import list_files
+from kvclient import KvClientError
 
 PROGRAMS: Final = ("etcd", "etcdctl", "etcdutl")
 NEEDED: Final = ("etcd", "etcdctl")
@@ -202,7 +210,7 @@ class EtcdEngine(Engine):
             with contextlib.closing(connection):
                 connection.request("GET", "/version")
                 said = str(json.loads(connection.getresponse().read())[field])
-        except (OSError, http.client.HTTPException, ValueError, KeyError):
+        except (OSError, http.client.HTTPException, KvClientError, ValueError, KeyError):
             return ""
         return said if parse_version(said) >= LEAST_VERSION else ""  # 3.0 until members agree
 
@@ -212,7 +220,7 @@ class EtcdEngine(Engine):
 
     def _install_attached(self, attached: Mapping[str, Path], application: str) -> Path:
         target = self._paths.etcd_versions / f"attached-{self._hash(attached)}"
-        if is_complete(target):
+        if is_intact(target):
             return target
         self._paths.etcd_versions.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=self._paths.etcd_versions) as directory:
@@ -240,7 +248,9 @@ class EtcdEngine(Engine):
     def _hash(self, attached: Mapping[str, Path]) -> str:
         """Identify resources by content; what was hashed before is known by size and time."""
         notes = self._paths.etcd_versions / "hashes.json"
-        known: dict[str, str] = json.loads(notes.read_text()) if notes.is_file() else {}
+        known: dict[str, str] = {}
+        with contextlib.suppress(OSError, ValueError):
+            known = json.loads(notes.read_text())
         digest, present = hashlib.sha256(), {}
         for name, path in attached.items():
             stat = path.stat()
@@ -315,8 +325,7 @@ class EtcdEngine(Engine):
         return {"ClientTLSInfo": {"CRLFile": str(revoked)}}, {}
 
     def _read_version(self) -> tuple[int, int]:
-        mark = self.mark
-        return parse_version(json.loads(mark.read_text())["version"]) if mark.is_file() else (3, 4)
+        return parse_version(read_version(self._current) or "3.4")
 
     def restore(self, order: RestoreOrder) -> None:
         """Make a data directory from a database.
@@ -354,6 +363,9 @@ class EtcdEngine(Engine):
         )
         if self._read_version() < (3, 5):
             host.write_file(order.target / OLD_RESTORE_FILE, "", mode=0o600)
+
+    def read_identity(self, data: Path) -> Identity | None:
+        return next(filter(None, map(etcd_log.decode_identity, log_heads.read_all(data))), None)
 
     def read_position(self, data: Path) -> LogPosition:
         if not etcd_log.list_segments(data):

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Final
 
 from etcd_charm.cluster.facts import LogPosition
+from etcd_charm.cluster.identity import Identity
 from etcdwire.data_classes import changeable
 from etcdwire.protobuf import DecodeError, Message, decode, encode, of
 
@@ -58,6 +59,7 @@ class _Record(Message):
 @changeable
 class _Metadata(Message):
     member_id: int = of(1, "uint64")
+    cluster_id: int = of(2, "uint64")
 
 
 @changeable
@@ -93,6 +95,8 @@ class _Log:
     """What the records up to an offset in the last segment say."""
 
     member_id: int = 0
+    identity: Identity | None = None
+    """Only if its record has the right checksum."""
     state: _State = field(default_factory=_State)
     last_entry: LogPosition = field(default_factory=LogPosition)
     snapshots: tuple[LogPosition, ...] = ()
@@ -112,7 +116,10 @@ class _Log:
     def add(self, record: _Record) -> None:
         """Take note of the next record."""
         if record.kind == METADATA:
-            self.member_id = decode(_Metadata, record.data).member_id
+            metadata = decode(_Metadata, record.data)
+            self.member_id = metadata.member_id
+            if record.crc == _continue_crc(self.crc, record.data):
+                self.identity = Identity(metadata.cluster_id, metadata.member_id)
         elif record.kind == STATE:
             self.state = decode(_State, record.data)
         elif record.kind == SNAPSHOT:
@@ -131,6 +138,13 @@ class _Log:
 def list_segments(data: Path) -> list[Path]:
     """Return the files of the log in a data directory, the oldest first."""
     return sorted((data / "member/wal").glob("*.wal"))
+
+
+def decode_identity(head: bytes) -> Identity | None:
+    """Return the IDs in the first bytes of a segment; `None` if they are damaged."""
+    log = _Log()
+    _read_segment(head, log)
+    return log.identity
 
 
 def read_end(data: Path) -> LogPosition:

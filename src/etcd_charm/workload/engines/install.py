@@ -23,7 +23,13 @@ from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.members.refresh import FROM_BUNDLE, FROM_CHARM
 from etcd_charm.workload.backups.damage import demand_whole
-from etcd_charm.workload.engines.builds import Builds, is_complete, mark_complete, read_version
+from etcd_charm.workload.engines.builds import (
+    Builds,
+    is_complete,
+    is_intact,
+    mark_complete,
+    read_version,
+)
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import Paths
 
@@ -66,7 +72,11 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
 
 def _is_installed(target: Path) -> bool:
     """An upgrade of the distribution brings another Python, which finds no packages of the former."""
-    return is_complete(target) and (target / f"lib/python3.{sys.version_info[1]}").is_dir()
+    return is_intact(target) and _find_packages(target).is_dir()
+
+
+def _find_packages(target: Path) -> Path:
+    return target / f"lib/python3.{sys.version_info[1]}/site-packages"
 
 
 def _install_unless_refused(bundle: Path, target: Path, note: Path) -> None:
@@ -168,22 +178,33 @@ def _unpack_bundle(bundle: Path, target: Path) -> None:
 
 
 def _make_environment(wheelhouse: Path, target: Path) -> str:
-    """Install the wheels that fit; return the engine's version."""
+    """Install the wheels that fit; return the engine's version.
+
+    A member may be running from a damaged build, and loads modules late. So its sound files stay.
+    """
     wheels = choose_wheels(sorted(path.name for path in wheelhouse.glob("*.whl")))
-    shutil.rmtree(target, ignore_errors=True)
+    packages = _find_packages(target)
+    if not packages.is_dir() or target.resolve() != Builds(target.parent).current:
+        shutil.rmtree(target, ignore_errors=True)
     target.parent.mkdir(parents=True, exist_ok=True)
     interpreter = _find_interpreter()
     host.run_program([interpreter, "-m", "venv", "--without-pip", str(target)])
-    packages = next(target.glob("lib/python3.*/site-packages"))
     for wheel in wheels:
         with zipfile.ZipFile(wheelhouse / wheel) as archive:
-            archive.extractall(packages)  # noqa: S202 - wheels are pinned by hash when packed
+            _extract_missing(archive, packages)
     _write_commands(target, packages)
     host.run_program([str(target / "bin/python"), "-m", "compileall", "-q", str(packages)])
     version = next(wheel for wheel in wheels if wheel.startswith("raftkv-")).split("-")[1]
     release = packages / "etcdwire/release.py"  # the first releases have none
     commit = _COMMIT.search(release.read_text()) if release.is_file() else None
     return f"{version}+{commit[1]}" if commit else version
+
+
+def _extract_missing(wheel: zipfile.ZipFile, packages: Path) -> None:
+    for entry in wheel.infolist():
+        file = packages / entry.filename
+        if not (file.is_file() and file.read_bytes() == wheel.read(entry)):
+            wheel.extract(entry, packages)
 
 
 def _find_interpreter() -> str:

@@ -10,6 +10,7 @@ from etcd_charm.cluster.facts import (
     LogPosition,
     RestoreState,
 )
+from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.interfaces.tls import ServerMaterial
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.certificates import KeyPair
@@ -282,6 +283,9 @@ class Engine(Protocol):
     def restore(self, order: RestoreOrder) -> None:
         """Make a data directory from a database."""
 
+    def read_identity(self, data: Path) -> Identity | None:
+        """Return whose log a data directory holds; `None` if it does not say. The member may run."""
+
     def read_position(self, data: Path) -> LogPosition:
         """Return where the log of a stopped member ends.
 
@@ -291,6 +295,15 @@ class Engine(Protocol):
 
     def keep_whole_log(self, data: Path) -> None:
         """See to it that the forced start of a stopped member drops no entry."""
+
+
+@frozen
+class Salvaged:
+    """What a salvage has kept and dropped."""
+
+    keys_count: int
+    dropped: tuple[str, ...]
+    warnings: tuple[str, ...]
 
 
 @frozen

@@ -6,9 +6,10 @@ from pathlib import Path
 from typing import Final
 
 from etcd_charm.cluster.facts import LogPosition
+from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.snapshots import read_revision
-from etcd_charm.workload.engines import install
+from etcd_charm.workload.engines import install, log_heads
 from etcd_charm.workload.engines.builds import COMPLETE_MARK, CURRENT, Builds
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
 from etcd_charm.workload.machine import host
@@ -87,6 +88,9 @@ class RaftkvEngine(Engine):
         host.run_program(
             [str(tool), "snapshot", "restore", *arguments], timeout_s=RESTORE_TIMEOUT_S
         )
+
+    def read_identity(self, data: Path) -> Identity | None:
+        return next(filter(None, map(log_heads.decode_raftkv, log_heads.read_all(data))), None)
 
     def read_position(self, data: Path) -> LogPosition:
         tool = str(self._link / "bin/raftkvctl")

@@ -288,6 +288,28 @@ def is_enabled(file: Path, target: str) -> bool:
     return (file.parent / f"{target}.wants" / file.name).is_symlink()
 
 
+def is_in_service(file: Path, target: str) -> bool:
+    """Whether a unit starts at boot, and nobody has stopped it since."""
+    return is_enabled(file, target) and not is_stopped(file.name)
+
+
+def is_stopped(name: str) -> bool:
+    """Whether systemd says that a unit is neither running nor about to."""
+    with contextlib.suppress(host.ProgramFailed):
+        found = host.read_properties(name, "ActiveState", "Job")
+        return found.get("ActiveState") in ("inactive", "failed") and not found.get("Job")
+    return False
+
+
+def keep_supervised(paths: Paths, name: str) -> None:
+    """Have a running engine start at boot, and have its watch run."""
+    with contextlib.suppress(host.ProgramFailed):  # the next hook tries again
+        if not is_enabled(paths.find_unit_file(name), "multi-user.target"):
+            host.enable_service(name)
+        if is_stopped(WATCH):
+            host.run_program(["systemctl", "start", "--no-block", WATCH])
+
+
 def reload_units() -> None:
     """Make systemd read changed unit files."""
     host.run_program(["systemctl", "daemon-reload"])
@@ -326,8 +348,8 @@ def list_wake_properties() -> list[str]:
 
 
 def list_dispatch_command(unit: str, charm: Path, event: str) -> list[str]:
-    """Return the command that runs one of the charm's own events."""
-    dispatch = f"JUJU_DISPATCH_PATH=hooks/{event} {charm}/dispatch"
+    """Return the command that runs one of the charm's own events. See `own_events` for the `exec`."""
+    dispatch = f"JUJU_DISPATCH_PATH=hooks/{event} exec {charm}/dispatch"
     return ["/usr/bin/juju-exec", "-u", unit, dispatch]
 
 

@@ -14,7 +14,7 @@ from itertools import groupby
 from etcd_charm.cluster.backups.records import BackupSummary, DrillResult
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.workload.engines.service import is_enabled, keep_files, reload_units
+from etcd_charm.workload.engines.service import is_in_service, keep_files, reload_units
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import USER, Paths
 from kvbackup.archiver.report import ArchiveReport
@@ -24,6 +24,7 @@ ANSWER_S = 10
 """A scraper has sent its request by then."""
 CERTIFICATE = "etcd_charm_certificate_expiry_timestamp_seconds"
 CLIENT_CERTIFICATE = "etcd_charm_client_certificate_expiry_timestamp_seconds"
+DEAD_UNIT = "etcd_charm_dead_unit"
 DISK_FREE = "etcd_charm_data_disk_free_bytes"
 DISK_SIZE = "etcd_charm_data_disk_size_bytes"
 SNAPSHOT = "etcd_charm_snapshot_timestamp_seconds"
@@ -39,6 +40,7 @@ DRILL_DURATION = "etcd_charm_restore_drill_duration_seconds"
 TEXTS: Mapping[str, str] = {
     CERTIFICATE: "When this unit's first certificate ends.",
     CLIENT_CERTIFICATE: "When the last client certificate of a `user` expires.",
+    DEAD_UNIT: "1 for each `unit` whose member the charm has removed as dead.",
     DISK_FREE: "Free space on the data disk.",
     DISK_SIZE: "Size of the data disk.",
     SNAPSHOT: "When the last good scheduled snapshot was taken.",
@@ -90,6 +92,11 @@ def list_user_figures(ends_s: Mapping[str, int]) -> dict[str, int]:
         f"{CLIENT_CERTIFICATE}{{user={json.dumps(user, ensure_ascii=False)}}}": end_s
         for user, end_s in ends_s.items()
     }
+
+
+def list_dead_figures(units: Collection[str]) -> dict[str, int]:
+    """Return one labelled series for each dead unit."""
+    return {f'{DEAD_UNIT}{{unit="{unit}"}}': 1 for unit in units}
 
 
 def find_next(calendar: str, after_s: int) -> int | None:
@@ -206,4 +213,4 @@ def keep_page(paths: Paths, unit: str, port: int, figures: Mapping[str, int]) ->
             ) from error
 
     files = {listener: (socket, 0o644), service: (scrape, 0o644)}
-    keep_files(paths, NAME, files, restart, is_due=not is_enabled(listener, "sockets.target"))
+    keep_files(paths, NAME, files, restart, is_due=not is_in_service(listener, "sockets.target"))

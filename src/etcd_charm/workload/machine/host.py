@@ -29,7 +29,8 @@ from typing import Any
 
 PROGRAM_TIMEOUT_S = 120.0
 """No program of the distribution that is called here takes longer unless it hangs."""
-
+DIES_WITH_HOOK = ("setpriv", "--pdeathsig=KILL", "--")
+"""Goes before a program that runs for long: `juju cancel-task` kills only the action's own process."""
 
 PROXY_VARIABLES = tuple(
     spelling
@@ -164,7 +165,7 @@ def run_program(
     """
     try:
         done = subprocess.run(
-            list(arguments),
+            [*(DIES_WITH_HOOK if timeout_s > PROGRAM_TIMEOUT_S else ()), *arguments],
             check=False,
             capture_output=True,
             text=True,
@@ -232,7 +233,7 @@ def run_beside(
     direct = {name: text for name, text in os.environ.items() if name not in PROXY_VARIABLES}
     with log.open("wb") as stream:
         process = subprocess.Popen(
-            list(arguments),
+            [*DIES_WITH_HOOK, *arguments],
             stdin=subprocess.DEVNULL,
             stdout=stream,
             stderr=stream,
@@ -272,13 +273,13 @@ def write_file(
     """
     data = content.encode() if isinstance(content, str) else content
     if has_content(path, data):
-        _own(path, mode, user, group)
+        set_owner(path, mode, user, group)
         return False
     path.parent.mkdir(parents=True, exist_ok=True)
     handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     temporary = Path(name)
     try:
-        _own(temporary, mode, user, group)
+        set_owner(temporary, mode, user, group)
         with os.fdopen(handle, "wb") as stream:
             stream.write(data)
             stream.flush()
@@ -306,7 +307,7 @@ def sync_path(path: Path) -> None:
 def ensure_directory(path: Path, *, mode: int, user: str = "root", group: str = "root") -> None:
     """Create a directory if absent, and set its owner and mode."""
     path.mkdir(parents=True, exist_ok=True)
-    _own(path, mode, user, group)
+    set_owner(path, mode, user, group)
 
 
 def change_owner(path: Path, user: str, group: str) -> None:
@@ -315,7 +316,25 @@ def change_owner(path: Path, user: str, group: str) -> None:
         _load_charmhelpers("core.host").chownr(str(path), user, group, chowntopdir=True)
 
 
-def _own(path: Path, mode: int, user: str, group: str) -> None:
+def restore_owner(tree: Path, user: str, enters: Callable[[str], bool] = lambda _: True) -> None:
+    """Give back to a user whatever has another owner in a tree. `enters` selects folders by name.
+
+    No link is followed, even if that user's process puts one in a folder's place meanwhile.
+    """
+    if os.geteuid() != 0:
+        return
+    account = pwd.getpwnam(user)
+    for _, below, files, folder in os.fwalk(tree):
+        below[:] = filter(enters, list(below))
+        for name in (".", *files):
+            with contextlib.suppress(FileNotFoundError):
+                if os.lstat(name, dir_fd=folder).st_uid != account.pw_uid:
+                    os.chown(
+                        name, account.pw_uid, account.pw_gid, dir_fd=folder, follow_symlinks=False
+                    )
+
+
+def set_owner(path: Path, mode: int, user: str, group: str) -> None:
     """Set mode and, as root, owner. Without root (unit tests) the owner stays."""
     path.chmod(mode)
     if os.geteuid() == 0:

@@ -5,6 +5,7 @@ the cluster. Released charms read the same file after a rollback, so keys keep t
 """
 
 import json
+import logging
 from collections.abc import Callable
 from dataclasses import asdict, field, fields, replace
 from pathlib import Path
@@ -17,7 +18,9 @@ from etcd_charm.cluster.settings import Option
 from etcd_charm.workload.machine import host
 from etcdwire.data_classes import frozen
 
-VERSION: Final = 3
+logger = logging.getLogger(__name__)
+
+VERSION: Final = 4
 """Each version adds fields, which earlier files get by default. Version 1 names no version."""
 
 
@@ -97,6 +100,10 @@ class UnitState:
     doors_cluster_id: int = 0
     no_quorum_since_s: int = 0
     """See `EngineFacts`."""
+    crashing_since_s: int = 0
+    silent_since_s: dict[str, int] = field(default_factory=dict)
+    silence_seen_s: int = 0
+    """See `Facts.silent_since_s`, and when this unit last looked."""
     renews: bool = False
     """An operator wants this unit's certificates issued again."""
     issued: str = ""
@@ -191,10 +198,14 @@ class StateStore:
         """The text that was last decoded, and the result. A hook loads some fifty times."""
 
     def load(self) -> UnitState:
-        """Return the state. Without a file, every field has its default."""
-        text = self._path.read_text() if self._path.is_file() else "{}"
+        """Return the state. Without a readable file, every field has its default: see `recovery`."""
+        text = self._path.read_text(errors="replace") if self._path.is_file() else "{}"
         if text != self._last[0]:
-            self._last = (text, _decode(text))
+            try:
+                self._last = (text, _decode(text))
+            except (ValueError, TypeError, AttributeError) as error:
+                logger.warning("ignoring %s, which is damaged: %s", self._path, error)
+                self._last = (text, UnitState())
         return self._last[1]
 
     def save(self, state: UnitState) -> None:

@@ -1,7 +1,7 @@
 """The data directory: location, ownership, and moving it aside.
 
-A file next to the data names the cluster that it belongs to, because an engine's own files cannot
-be read by everybody, and storage may come from another application.
+A file next to the data names the cluster that it belongs to, because storage may come from another
+application. Where that file disagrees with the IDs in the data, `recovery` rewrites it.
 """
 
 import hashlib
@@ -67,15 +67,14 @@ class DataDirectory:
 
     def _owns(self, storage: Path) -> bool:
         """Whether this machine was the last that kept a member's data there."""
-        mark = storage / OWNER_FILE
-        return mark.is_file() and mark.read_text().strip() == self._read_owner()
+        return _read_mark(storage / OWNER_FILE) == self._read_owner()
 
     def _read_owner(self) -> str:
         """Return this machine's random identifier, created once."""
         file = self._paths.var / OWNER_FILE
-        if not file.is_file():
+        if not _read_mark(file):
             host.write_file(file, f"{uuid.uuid4()}\n", mode=0o600)
-        return file.read_text().strip()
+        return _read_mark(file)
 
     def find_target(self, storage: Path | None) -> Path | None:
         """Return storage to which the data is still to be moved."""
@@ -156,7 +155,7 @@ class DataDirectory:
         if (target / DATA).is_dir():
             shutil.rmtree(target / DATA)  # it holds no data: `check_target` saw to that
         self._store.change(moving_to=str(target))
-        self.mark(target, (home / MARK_FILE).read_text().strip())
+        self.mark(target, read_token(home))
         if (home / OUTLIVED_FILE).is_file():
             host.write_file(target / OUTLIVED_FILE, (home / OUTLIVED_FILE).read_text(), mode=0o644)
         fresh.replace(target / DATA)
@@ -206,8 +205,7 @@ class DataDirectory:
 
     def read_outlived(self, storage: Path | None) -> str:
         """Return the rebuild that is noted beside the data, if any."""
-        file = self.choose_home(storage) / OUTLIVED_FILE
-        return file.read_text().strip() if file.is_file() else ""
+        return _read_mark(self.choose_home(storage) / OUTLIVED_FILE)
 
     def read_state(self, token: str, storage: Path | None) -> DataState:
         """Return what the directory holds, by the token of this application's cluster.
@@ -226,14 +224,24 @@ class DataDirectory:
             return DataState.NEW
         if not token:
             return DataState.UNKNOWN
-        mark = home / MARK_FILE
         restore = self._store.load().restore
         ours = {token}
         if restore is not None and restore.former_token == token:
             ours.add(restore.token)
-        if mark.is_file() and mark.read_text().strip() in ours:
-            return DataState.OURS
-        return DataState.FOREIGN
+        return DataState.OURS if read_token(home) in ours else DataState.FOREIGN
+
+    def keep_usable(self, token: str, storage: Path | None) -> None:
+        """Restore the link to this member's data, its owner and mode, and the files beside it."""
+        if not self._store.load().home or self.read_state(token, storage) is not DataState.OURS:
+            return
+        home = self.choose_home(storage)
+        with suppress(OSError):  # the status reports a disk that is full or read-only
+            self._link(home / DATA)
+            if home == self._paths.local:
+                host.ensure_directory(home, mode=0o755)
+            host.ensure_directory(home / DATA, mode=0o700, user=USER, group=USER)
+            host.restore_owner((home / DATA).resolve(), USER)
+            self.mark(home, read_token(home))
 
     def has_data(self, home: Path) -> bool:
         """Whether the data directory in a home holds more than a failed start leaves behind."""
@@ -293,7 +301,7 @@ class DataDirectory:
         if storage is None or not self.has_data(storage):
             return
         self._store.change(home=str(storage), home_was_mount=storage.is_mount())
-        self.mark(storage, (storage / MARK_FILE).read_text().strip())
+        self.mark(storage, read_token(storage))
         self.link(storage)
 
     def set_aside(self, storage: Path | None = None, *, is_repair: bool = False) -> Path | None:
@@ -318,6 +326,15 @@ class DataDirectory:
             return None
         stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
         return (home / DATA).replace(home / f"aside-{stamp}{suffix}")
+
+
+def read_token(home: Path) -> str:
+    """Return the token beside the data in a home, or ""."""
+    return _read_mark(home / MARK_FILE)
+
+
+def _read_mark(file: Path) -> str:
+    return file.read_text(errors="replace").strip() if file.is_file() else ""
 
 
 def _holds_data(directory: Path) -> bool:
