@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 import jubilant
 import pytest
@@ -9,7 +10,14 @@ import pytest
 from kvclient import Client, RequestError
 from tests.integration.etcd.conftest import BUNDLE, CONSUMER, ETCD, open_model
 from tests.integration.etcd.programs import find_program
-from tests.integration.etcd.stories import WRITE_INTERVAL_S, Keys, is_healthy
+from tests.integration.etcd.stories import (
+    WRITE_INTERVAL_S,
+    Keys,
+    is_healthy,
+    leader_of,
+    wait_healthy,
+)
+from tests.integration.etcd.sweep import Sweep
 from tests.kit.waiting import wait_for
 from tests.kit.writer import ContinuousWriter
 
@@ -124,6 +132,59 @@ def test_an_emptied_member_rejoins_after_a_reboot(cluster, writer):
     cluster.wait_replaced("etcd/0", former)
 
 
+def test_an_image_from_before_a_replacement_is_repaired(cluster, writer):
+    former = cluster.read_member("etcd/2")
+    cluster.tamper("etcd/2", "cp -a member /srv/image; rm -r member")
+    cluster.wait_replaced("etcd/2", former)
+    former = cluster.read_member("etcd/2")
+    cluster.tamper("etcd/2", "rm -r member; mv /srv/image member")
+    cluster.wait_replaced("etcd/2", former)
+
+
+def test_lost_records_and_access_are_restored(cluster, tmp_path):
+    status = cluster.juju.status()
+    unit = leader_of(status)
+    sweep = Sweep(cluster.juju, unit, tmp_path, max(set(status.apps["etcd"].units) - {unit}))
+    chosen = r"empty .*(cluster-token|\.json|complete)$|disown .*/data$|auth|role .*all-keys"
+    for fault in sweep.list_faults():
+        if re.search(chosen, fault.name):
+            sweep.check(fault, restarts=False)
+    sweep.resume()
+
+
+def test_a_paused_juju_leader_takes_snapshots(cluster):
+    juju, unit = cluster.juju, leader_of(cluster.wait_healthy())
+    juju.run(unit, "pause")
+    assert juju.run(unit, "snapshot").results["snapshot"]["path"]
+    juju.config("etcd", {"snapshot-schedule": "minutely"})
+    juju.wait(
+        lambda _: "verified snapshot" in juju.run(unit, "status-detail").results["app"],
+        delay=10,
+        successes=1,
+    )
+    juju.config("etcd", {"snapshot-schedule": "never"})
+    juju.run(unit, "resume")
+    cluster.wait_healthy()
+
+
+def test_a_cancelled_verification_leaves_nothing(cluster):
+    juju, unit = cluster.juju, "etcd/0"
+    path = juju.run(unit, "snapshot").results["snapshot"]["path"]
+    member = "'[c]onfig-file /tmp/etcd-proof-'"
+    juju.exec(f'systemd-run sh -c "until pkill -STOP -f {member}; do sleep 0.02; done"', unit=unit)
+    juju.cli("run", "--background", unit, "verify-snapshot", f"path={path}")
+
+    def look(command):
+        return juju.ssh(f"root@{unit}", f"{command} 2>/dev/null; true").strip()
+
+    wait_for(lambda: look(f"pgrep -r T -f {member}"), 60, "the temporary member is frozen")
+    (operation,) = json.loads(juju.cli("operations", "--status=running", "--format=json")).values()
+    juju.cli("cancel-task", *operation["tasks"])
+    wait_for(lambda: not look(f"pgrep -f {member}"), 10, "the temporary member ends")
+    folders = f"ls -d {DATA}/../.restore-* /tmp/etcd-proof-*"
+    wait_for(lambda: not look(folders), 30, "its files are deleted")
+
+
 def test_history_does_not_stop_writes(cluster):
     with Client(cluster.keys.endpoints, tls=cluster.keys.tls, timeout_s=30) as client:
 
@@ -140,6 +201,26 @@ def test_history_does_not_stop_writes(cluster):
     cluster.juju.wait(
         lambda status: "history is shorter" in status.apps["etcd"].app_status.message, successes=1
     )
+
+
+def test_a_lone_member_is_salvaged_as_its_status_says(tmp_path):
+    with open_model() as juju:
+        juju.deploy(ETCD, "etcd")
+        wait_healthy(juju, 1)
+        keys = Keys(juju, tmp_path)
+        keys.put("watched", VALUE)
+        last = keys.put("watched", "current")
+        with pytest.raises(jubilant.TaskError, match="only for the damaged data"):
+            juju.run("etcd/0", "restore", {"salvage": True})
+        change = CHANGE.format(files=f"{DATA}/{STORES['raftkv']}")
+        juju.exec(f"systemctl stop raftkvd; {change}", unit="etcd/0")
+        status = juju.wait(jubilant.all_blocked, successes=1)
+        assert "run restore salvage=true" in status.apps["etcd"].app_status.message[:120]
+        results = juju.run("etcd/0", "restore", {"salvage": True}).results
+        assert f"the history before revision {last}" in results["salvage"]["dropped"]
+        wait_healthy(juju, 1)
+        assert keys.get("watched") == "current"
+        assert keys.put("salvaged", "yes") > last
 
 
 def test_the_charm_survives_faults_of_juju():

@@ -5,6 +5,7 @@ From the refresh on, members have a worker process, as they do on more than two 
 """
 
 import json
+import random
 
 import jubilant
 import pytest
@@ -21,6 +22,7 @@ from tests.integration.etcd.stories import (
     list_endpoints,
     reaches,
 )
+from tests.integration.etcd.sweep import Sweep
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.releases import LAST_RELEASE, pack_release
 from tests.kit.waiting import wait_for
@@ -202,6 +204,17 @@ def test_a_snapshot_and_archived_changes_are_restored_from_the_bucket(juju, keys
     assert keys.get("kept") == "after the snapshot"
     assert keys.put("restored", "yes") > mistake, "revisions never go back"
     juju.remove_relation("etcd:s3-parameters", "s3-integrator")
+
+
+def test_a_sample_of_the_sweep_heals_beside_a_paused_unit(juju, keys, tmp_path):
+    status = wait_settled(juju, 3)
+    unit = leader_of(status)
+    sweep = Sweep(juju, unit, tmp_path, paused=max(set(status.apps["etcd"].units) - {unit}))
+    faults = {one.name: one for one in sweep.list_faults() if not one.may_lose_data}
+    named = [f"empty {sweep.data.parent}/cluster-token", "disable auth", f"disown {sweep.data}"]
+    for name in named + random.Random(0).sample(sorted(faults), 2):
+        sweep.check(faults[name], restarts=name.startswith("disown"))
+    sweep.resume()
 
 
 def test_every_machine_reboots(juju, writer):

@@ -1,0 +1,52 @@
+"""The whole sweep on a lone unit that has a bucket, a monitoring agent and a related application."""
+
+import jubilant
+import pytest
+
+from tests.integration.etcd.applications import pack_agent
+from tests.integration.etcd.conftest import BUCKET, ETCD, TENANT
+from tests.integration.etcd.stories import wait_healthy
+from tests.integration.etcd.sweep import Sweep
+from tests.kit.bucket_server import find_own_address, serve_bucket
+
+pytestmark = [pytest.mark.integration, pytest.mark.long]
+
+
+def relate_all(juju, bucket, folder):
+    juju.deploy(pack_agent(folder), "agent")
+    juju.deploy(BUCKET, "s3")
+    juju.deploy(TENANT, "tenant", to=juju.status().apps["s3"].units["s3/0"].machine)
+    secret = juju.add_secret(
+        "s3", {"access-key": bucket.access_key, "secret-key": bucket.secret_key}
+    )
+    juju.grant_secret(secret, "s3")
+    place = {"endpoint": bucket.url, "bucket": "backups", "s3-uri-style": "path"}
+    juju.config("s3", {**place, "credentials": secret})
+    for ours, theirs in {
+        "s3-parameters": "s3",
+        "cos-agent": "agent",
+        "etcd-client": "tenant:etcd",
+    }.items():
+        juju.integrate(f"etcd:{ours}", theirs)
+
+    def is_served(status):
+        has_snapshot = "verified" in status.apps["etcd"].app_status.message
+        is_active = jubilant.all_active(status, "etcd", "tenant")
+        return has_snapshot and is_active and jubilant.all_agents_idle(status)
+
+    juju.wait(is_served)
+
+
+def test_a_lone_unit_survives_the_loss_of_each_thing(juju, tmp_path):
+    juju.deploy(ETCD, "etcd")
+    address = wait_healthy(juju, 1).apps["etcd"].units["etcd/0"].public_address
+    with serve_bucket(find_own_address(address), tmp_path) as bucket:
+        relate_all(juju, bucket, tmp_path)
+        sweep = Sweep(juju, "etcd/0", tmp_path)
+        assert {"/var/lib/etcd-charm/local/cluster-token", "/etc/etcd/tls/peer.key"} < set(
+            sweep.paths
+        )
+        assert "etcd-archive.service" in sweep.units
+        for fault in sweep.list_faults():
+            for restarts in (False, True):
+                sweep.check(fault, restarts=restarts)
