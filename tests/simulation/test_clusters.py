@@ -59,7 +59,7 @@ FOUND_BY = {
 ``SEARCHED`` must.
 """
 FOUND_TODAY_BY = {
-    "age-counted-in-ticks": 1,
+    "age-counted-in-ticks": 2,
     "follower-read-before-own-commit": 99,
     "read-confirmed-by-any-follower": 140,
 }

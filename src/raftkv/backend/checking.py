@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice
+from pathlib import Path
 from typing import Final
 
 from raftkv.backend import schema
 from raftkv.backend.checksums import Checksums, Corrections, sum_rows
 from raftkv.backend.environment import View, translating_errors
 from raftkv.backend.errors import CorruptionError
+from raftkv.backend.key_index import read_state, scan_entries, scan_expected
+from raftkv.backend.page_check import Tell, check_pages
 from raftkv.backend.schema import Table
 
 _SLICE_ROWS: Final = 1 << 16
@@ -26,10 +29,35 @@ _CONTENTS: Final = {
 }
 
 
+def check_everything(store: Path, view: View, tell: Tell = lambda _, __: None) -> Corrections:
+    """Check the pages, the tables and the index; returns and raises as ``check_tables`` does."""
+    check_pages(store, tell=tell)
+    corrections = check_tables(view, tell=tell)
+    _check_index(view, tell)
+    return corrections
+
+
+def _check_index(view: View, tell: Tell) -> None:
+    """The index has no checksum, but the rows determine it. An outdated one is never used."""
+
+    def add_up(entries: Iterator[tuple[bytes, bytes]]) -> int:
+        total = done = 0
+        while some := list(islice(entries, _SLICE_ROWS)):
+            tell(done, max(view.count(Table.INDEX), done + len(some)))
+            total += sum_rows(Table.INDEX, some)
+            done += len(some)
+        return total
+
+    with translating_errors(_UNREADABLE):
+        state = read_state(view)
+        if state is not None and add_up(scan_entries(view)) != add_up(scan_expected(view, state)):
+            raise CorruptionError("the index differs from the stored keys")
+
+
 def check_tables(
     view: View,
     tables: Iterable[Table] = schema.REPLICATED,
-    tell: Callable[[int, int], None] = lambda _, __: None,
+    tell: Tell = lambda _, __: None,
 ) -> Corrections:
     """Check tables, and return the corrections for those whose checksums are unknown.
 

@@ -135,6 +135,13 @@ def _is_current(row: bytes, tables: Tables) -> bool:
         return False
     _, applied, rows_count = _HEAD.unpack_from(row)
     if tables.number(schema.META_APPLIED_INDEX) > applied:
-        return False
+        return _differs_only_in_index(row, applied, tables)
     is_compacted = tables.number(schema.META_COMPACT_REVISION) > 0
     return not (is_compacted and tables.count(Table.ROWS) < rows_count)
+
+
+def _differs_only_in_index(row: bytes, applied: int, tables: Tables) -> bool:
+    """That is damage: applying entries also changes the term or the sessions."""
+    meta = dict(tables.scan(Table.META))
+    meta[schema.META_APPLIED_INDEX] = schema.encode_number(applied)
+    return _SUM.unpack_from(row, _HEAD.size) == (True, sum_rows(Table.META, meta.items()))

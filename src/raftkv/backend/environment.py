@@ -38,6 +38,7 @@ _NO_LOCK_FILE: Final = "(no reader locks)"
 """LMDB's list of readers then."""
 _COMMIT_GAP_S: Final = 0.05
 """A commit is in the data file a moment before it is in the lock file."""
+_FORMAT_MAX: Final = 255
 _DAMAGE: Final = lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError
 
 if TYPE_CHECKING:
@@ -147,6 +148,8 @@ class Environment:
         with self._env.begin() as txn:
             raw = txn.get(schema.META_FORMAT, db=self._tables[Table.META])
         found = schema.decode_number(raw)
+        if found > _FORMAT_MAX:
+            raise CorruptionError(f"{self.directory} is damaged: no release has format {found}")
         if found > schema.FORMAT_VERSION:
             raise StorageError(
                 f"backend {self.directory} has format {found}, this version reads up to "
@@ -167,6 +170,9 @@ class Environment:
             for table, key, value in rows:
                 database = tables[table]
                 former = pop(key, database) if value is None else replace(key, value, database)
+                if value is None and former is None:
+                    with self._write.cursor(database) as cursor:
+                        _seek(cursor, key, is_missing=True)
                 checksums.replace(table, key, former, value)
         except lmdb.Error as error:
             raise self._give_up("write", error) from error
@@ -270,7 +276,7 @@ class Environment:
             txn = self._write or self._env.begin()
             with txn.cursor(self._tables[table]) as cursor:
                 if after:
-                    there = cursor.set_range(after) and (cursor.key() != after or cursor.next())
+                    there = _seek(cursor, after) and (cursor.key() != after or cursor.next())
                 else:
                     there = cursor.first()
                 for key, value in islice(cursor, rows_max if there else 0):
@@ -421,6 +427,22 @@ class Environment:
         if self._witness >= 0:
             os.close(self._witness)
             self._witness = -1
+
+
+def _seek(cursor: Any, key: bytes, *, is_missing: bool = False) -> bool:
+    """``set_range``, verified by the neighbouring rows; ``is_missing`` if a lookup has not found the key.
+
+    A deletion or a copy that followed a damaged branch page would leave wrong rows with right checksums.
+
+    Raises:
+        CorruptionError: the lookup has ended in a wrong page.
+    """
+    is_found = cursor.set_range(key)
+    is_early = is_found and (cursor.key() <= key if is_missing else cursor.key() < key)
+    has_previous = cursor.prev() if is_found else cursor.last()
+    if is_early or (has_previous and cursor.key() >= key):
+        raise CorruptionError("a lookup has ended in a wrong page")
+    return bool(is_found and (cursor.next() if has_previous else cursor.first()))
 
 
 def read_position(path: Path) -> tuple[int, int]:

@@ -102,7 +102,26 @@ def read_state(view: View) -> State | None:
         return None
     state = State(*_STATE.unpack(row))
     found = view.number(schema.META_APPLIED_INDEX), view.count(Table.ROWS)
-    return state if found == state[:2] else None
+    is_possible = state.forgotten <= view.number(schema.META_COMPACT_REVISION)
+    return state if found == state[:2] and is_possible else None
+
+
+def scan_entries(view: View) -> Iterator[tuple[bytes, bytes]]:
+    """All entries of the table except its state."""
+    return view.scan(Table.INDEX, _LEASED)
+
+
+def scan_expected(view: View, state: State) -> Iterator[tuple[bytes, bytes]]:
+    """The entries that the table should have, in the order of their rows."""
+    return _entries_outside(view.scan(Table.ROWS), state.missing_from, state.missing_until)
+
+
+def _entries_outside(
+    rows: Iterable[tuple[bytes, bytes]], first: int, end: int
+) -> Iterator[tuple[bytes, bytes]]:
+    for key, row in rows:
+        if not first <= int.from_bytes(key, "big") < end:
+            yield from entries_of(key, row)
 
 
 class IndexWriter:
@@ -124,10 +143,7 @@ class IndexWriter:
 
     def _entries(self, rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
         """What belongs to rows, but for those that are not in the table yet."""
-        first, end = self._missing_from, self._missing_until
-        for key, row in rows:
-            if not first <= int.from_bytes(key, "big") < end:
-                yield from entries_of(key, row)
+        return _entries_outside(rows, self._missing_from, self._missing_until)
 
     def add(self, rows: Iterable[tuple[bytes, bytes]]) -> list[RowWrite]:
         """Write what belongs to new rows; returns it."""

@@ -12,30 +12,17 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
-from etcdwire.data_classes import frozen
 from raftkv.backend.errors import CorruptionError
-
-_FORMAT: Final = 0xBEEFC0DE, 1
-"""Magic number and version of the files of LMDB 0.9. Their numbers have the machine's form."""
-_HEADER: Final = struct.Struct("N2xHH2x")
-"""Of a page: its number, its flags, and the end of the offsets of its nodes."""
-_META: Final = struct.Struct("IIPN" + 2 * "I4x5N" + "NN")
-_NODE: Final = struct.Struct("IHH")
-"""A child's page or a value's size, flags or more bits of that page, and the key's size."""
-_NUMBER: Final = struct.Struct("N")
-_IS_BRANCH: Final = 1
-_HAS_OWN_PAGES: Final = 1
-
-
-@frozen
-class _Commit:
-    number: int
-    page_bytes: int
-    pages_count: int
-    free_root: int
-    """The first page of the list of free ones; beyond all pages while that is empty."""
+from raftkv.backend.file_format import (
+    BRANCH,
+    HAS_OWN_PAGES,
+    HEADER,
+    NODE,
+    NUMBER,
+    Commit,
+    read_meta,
+)
 
 
 def demand_whole(path: Path) -> None:
@@ -58,23 +45,14 @@ def demand_whole(path: Path) -> None:
             )
 
 
-def _read_commit(descriptor: int) -> _Commit | None:
+def _read_commit(descriptor: int) -> Commit | None:
     """The later one of the two that the first pages tell of."""
-    first = _read_meta(descriptor, 0)
-    second = first and _read_meta(descriptor, first.page_bytes)
+    first = read_meta(descriptor, 0)
+    second = first and read_meta(descriptor, first.page_bytes)
     return max(first, second, key=lambda commit: commit.number) if first and second else None
 
 
-def _read_meta(descriptor: int, offset: int) -> _Commit | None:
-    data = os.pread(descriptor, _META.size, offset + _HEADER.size)
-    if len(data) < _META.size:
-        return None
-    magic, version, _, _, page_bytes, _, _, _, _, free_root, *_, last, number = _META.unpack(data)
-    is_known = (magic, version) == _FORMAT and page_bytes > 0
-    return _Commit(number, page_bytes, last + 1, free_root) if is_known else None
-
-
-def _lacks_only_free_pages(descriptor: int, commit: _Commit, size_bytes: int) -> bool:
+def _lacks_only_free_pages(descriptor: int, commit: Commit, size_bytes: int) -> bool:
     count = size_bytes // commit.page_bytes
     if count >= commit.pages_count:
         return True
@@ -85,23 +63,23 @@ def _lacks_only_free_pages(descriptor: int, commit: _Commit, size_bytes: int) ->
     return len(free) == commit.pages_count - count
 
 
-def _list_free(descriptor: int, commit: _Commit, count: int) -> Iterator[int]:
+def _list_free(descriptor: int, commit: Commit, count: int) -> Iterator[int]:
     """The free pages, as far as the first ``count`` pages name them."""
-    unread, seen = [commit.free_root], set[int]()
+    unread, seen = [commit.free.root], set[int]()
     while unread:
         number = unread.pop()
         if number >= count or number in seen:
             continue
         seen.add(number)
         page = os.pread(descriptor, commit.page_bytes, number * commit.page_bytes)
-        _, flags, end = _HEADER.unpack_from(page)
-        for (offset,) in struct.iter_unpack("H", page[_HEADER.size : end]):
-            low, high, key_bytes = _NODE.unpack_from(page, offset)
-            if flags & _IS_BRANCH:
+        _, flags, end, _ = HEADER.unpack_from(page)
+        for (offset,) in struct.iter_unpack("H", page[HEADER.size : end]):
+            low, high, key_bytes = NODE.unpack_from(page, offset)
+            if flags & BRANCH:
                 unread.append(low | high << 32)
                 continue
-            value = page[offset + _NODE.size + key_bytes :]
-            if high & _HAS_OWN_PAGES:
-                first = min(_NUMBER.unpack_from(value)[0], count)
-                value = os.pread(descriptor, low, first * commit.page_bytes + _HEADER.size)
-            yield from struct.unpack_from(f"{_NUMBER.unpack_from(value)[0]}N", value, _NUMBER.size)
+            value = page[offset + NODE.size + key_bytes :]
+            if high & HAS_OWN_PAGES:
+                first = min(NUMBER.unpack_from(value)[0], count)
+                value = os.pread(descriptor, low, first * commit.page_bytes + HEADER.size)
+            yield from struct.unpack_from(f"{NUMBER.unpack_from(value)[0]}N", value, NUMBER.size)

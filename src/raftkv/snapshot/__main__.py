@@ -4,8 +4,8 @@
 ``python -m raftkv.snapshot spool STORE FILE``   write one in our own form, for a member
 ``python -m raftkv.snapshot pages STORE FILE``   the same, for one that can open our files
 ``python -m raftkv.snapshot unpack FILE STORE``  verify one of a member and make a backend of it
-``python -m raftkv.snapshot check STORE``        compare the rows with their checksums
-``python -m raftkv.snapshot salvage STORE FILE`` as ``export``, even if they do not match
+``python -m raftkv.snapshot check STORE``        check the pages, the rows' checksums and the index
+``python -m raftkv.snapshot salvage STORE FILE`` as ``export``, even if it is damaged
 
 A gigabyte is seconds of computing, which the member's loop and its clients must not feel. ``spool``
 and ``pages`` print what they have written as JSON, and ``check`` the corrections for unknown checksums.
@@ -22,7 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from raftkv.backend.checking import check_tables
+from raftkv.backend.checking import check_everything
 from raftkv.backend.errors import DAMAGE_EXIT_CODE, CorruptionError, StorageError
 from raftkv.snapshot.between_members import spool_file, spool_pages, unpack_file
 from raftkv.snapshot.export import export_file, reading
@@ -37,7 +37,8 @@ def _tell(position: tuple[int, int]) -> None:
 
 def _check(store: Path) -> None:
     with reading(store) as view:
-        print(json.dumps({table.name: value for table, value in check_tables(view).items()}))
+        corrections = check_everything(store, view)
+    print(json.dumps({table.name: value for table, value in corrections.items()}))
 
 
 _VERBS: Final[dict[str, Callable[..., object]]] = {

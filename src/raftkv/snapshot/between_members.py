@@ -7,11 +7,12 @@ from contextlib import closing
 from pathlib import Path
 
 from raftkv.backend import schema
-from raftkv.backend.checking import check_tables
+from raftkv.backend.checking import check_everything, check_tables
 from raftkv.backend.checksums import Checksums
 from raftkv.backend.directory import remove
 from raftkv.backend.environment import Environment, read_position
 from raftkv.backend.index_building import prepare_index
+from raftkv.backend.page_check import check_pages
 from raftkv.backend.pages import export_pages, import_pages
 from raftkv.backend.stream import MAGIC, export_chunks, import_file
 from raftkv.snapshot.export import reading, sparing_file
@@ -24,12 +25,12 @@ def spool_file(store: Path, target: Path) -> tuple[int, int]:
     travels: the backend of a member under full writes does not grow meanwhile.
 
     Raises:
-        CorruptionError: the rows do not match their checksums.
+        CorruptionError: the backend is damaged.
         StorageError: the backend cannot be read.
         OSError: the file would fill the disk, or the target exists.
     """
     with reading(store) as view:
-        check_tables(view)
+        check_everything(store, view)
         with sparing_file(target) as file:
             for chunk in export_chunks(view):
                 file.write(chunk)
@@ -45,7 +46,7 @@ def spool_pages(store: Path, target: Path) -> tuple[int, int]:
         ThreadPoolExecutor(1) as threads,
     ):
         exported = threads.submit(export_pages, environment, file)
-        check_tables(view)
+        check_everything(store, view)
         exported.result()
     return read_position(target)
 
@@ -62,6 +63,7 @@ def unpack_file(path: Path, directory: Path) -> None:
         has_rows = file.read(len(MAGIC)) == MAGIC
     if not has_rows:
         import_pages(path, directory)
+        check_pages(directory)  # older releases send them unchecked
     environment = Environment(directory, readahead=True)
     try:
         if has_rows:

@@ -23,6 +23,7 @@ from raftkv.backend import limits, schema
 from raftkv.backend.checking import check_tables, scan_checked
 from raftkv.backend.environment import Environment, View
 from raftkv.backend.errors import StorageError
+from raftkv.backend.page_check import LARGE_TABLES, check_pages
 from raftkv.backend.schema import Table
 from raftkv.bbolt.writer import Row, write_database
 from raftkv.disk_answers import RESERVE_BYTES, free_bytes
@@ -57,6 +58,7 @@ def export_file(store: Path, target: Path, *, is_checked: bool = True) -> int:
     """
     with reading(store) as view:
         if is_checked:
+            check_pages(store, skipped=LARGE_TABLES)  # keys are scanned, and not looked up
             check_tables(view, set(schema.REPLICATED) - {Table.ROWS})
         standby = decode_standby_row(view.get(Table.META, schema.META_STANDBY) or b"")
         if standby.phase == Phase.COPYING:

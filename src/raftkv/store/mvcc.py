@@ -410,7 +410,7 @@ class KeyValueStore:
         if row is None:
             row = self._view.get_row(row_id)
             if row is None:
-                raise _missing(row_id)
+                raise LookupError(f"row {row_id:x} is in the index but not in the backend")
         return row
 
     def rows(self, row_ids: Sequence[int], bytes_max: int = ROW_END) -> list[bytes]:
@@ -421,7 +421,7 @@ class KeyValueStore:
         for row_id in row_ids:
             row = overlay[row_id] if row_id in overlay else next(flushed)
             if row is None:
-                raise _missing(row_id)
+                row = self.row(row_id)  # raises, and lets the view notice
             rows.append(row)
             bytes_max -= len(row)
             if bytes_max < 0:
@@ -673,10 +673,6 @@ class KeyValueStore:
     def live_count(self) -> int:
         """Keys that exist."""
         return len(self._index) - self._gone_count
-
-
-def _missing(row_id: int) -> LookupError:
-    return LookupError(f"row {row_id:x} is in the index but not in the backend")
 
 
 def main_revision(row_id: int) -> int:

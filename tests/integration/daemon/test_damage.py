@@ -1,17 +1,19 @@
 """A member notices damage to its own data, stops before it serves it, and says why."""
 
+import itertools
 import os
 import shutil
 import urllib.request
 
 import pytest
 
-from kvclient import Unavailable
+from kvclient import KvClientError, Unavailable
 from raftkv.backend.schema import Table
 from raftkv.server.disks.snapshots.writers import Writer
 from raftkv.snapshot.export import reading
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_lost_disks import is_stored, read_reason, start_refused
+from tests.kit.bit_flips import Parts, flip, misdirect_lookups
 from tests.kit.releases import unpack_release
 from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
@@ -136,6 +138,7 @@ def test_a_log_that_lost_acknowledged_entries_is_outdated(tmp_path):
         shutil.copytree(store_of(member), tmp_path / "store")
         cluster.lead(leader)
         member.start()
+        cluster.wait_healthy()  # a member that catches up may answer before it has acknowledged
         fill(cluster)
         with cluster.client([member.client_url]) as client:
             client.get(b"state")
@@ -170,6 +173,19 @@ def test_damage_under_a_running_member_stops_it(tmp_path, finder):
         if finder == "snapshot":
             with cluster.client() as client, pytest.raises(Unavailable):
                 client.snapshot(lambda _: None)
+        wait_stopped_as_damaged(member)
+
+
+@pytest.mark.long
+def test_a_row_that_a_read_misses_stops_the_member(tmp_path):
+    with Cluster("raftkv", tmp_path, may_fail=True) as cluster, cluster.client() as client:
+        (member,) = cluster.members
+        fill(cluster, 200)
+        member.stop()
+        cluster.start_members()
+        misdirect_lookups(store_of(member) / "data.mdb")
+        with pytest.raises(KvClientError):
+            client.get(b"k199")
         wait_stopped_as_damaged(member)
 
 
@@ -210,6 +226,39 @@ def write_everything(cluster, turn):
         client.compact(revision, physical=True)
     url = f"{cluster.endpoints[0]}/v2/keys/turn"
     urllib.request.urlopen(urllib.request.Request(url, b"value=%d" % turn, method="PUT")).close()
+
+
+@pytest.mark.long
+def test_a_busy_large_store_raises_no_alarm(tmp_path, monkeypatch):
+    monkeypatch.setenv("ROWS_IN_MEMORY", "20")
+    flags = ["--experimental-corrupt-check-time=1s"]
+    with Cluster("raftkv", tmp_path, flags=flags) as cluster, cluster.client() as client:
+        turns = itertools.count()
+
+        def is_checked_often():
+            write_everything(cluster, turn := next(turns))
+            client.put(b"k1" + bytes(600 + turn), b"")
+            client.lease_revoke(client.lease_grant(600).lease_id)
+            if turn % 3 == 2:
+                client.delete_prefix(b"k1")
+                client.defragment()
+            return cluster.members[0].log.read_text().count("matches its checksums") >= 5
+
+        wait_for(is_checked_often, 60, "checks pass among writes")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", [b"member_id", b"cluster_id", b"format_version"])
+def test_a_flipped_bit_in_a_row_without_a_checksum_is_damage(tmp_path, name):
+    with Cluster("raftkv", tmp_path) as cluster:
+        (member,) = cluster.members
+        member.stop()
+        path = store_of(member) / "data.mdb"
+        parts = Parts(path)
+        keys = {parts.data[one.start : one.stop]: one for one in parts.ranges["meta leaf key"]}
+        flip(path, keys[name].stop * 8)
+        start_refused(member)
+        assert read_reason(member) == "damaged"
 
 
 @pytest.mark.parametrize("rows_in_memory", [None, pytest.param("20", marks=pytest.mark.long)])

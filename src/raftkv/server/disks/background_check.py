@@ -5,24 +5,28 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import math
+import time
 from typing import Final
 
 from raftkv.backend.schema import Table
 from raftkv.server.disks.snapshots.files import SnapshotFiles
 from raftkv.server.disks.snapshots.writers import WriterError
+from raftkv.server.disks.start_check import end_checks
 from raftkv.server.disks.store_files import Commit, StoreFiles
 
 RETRY_S: Final = 60.0
+LOOK_EVERY_S: Final = 1.0
 _LOG: Final = logging.getLogger("raftkv.store")
 
 
 class BackgroundCheck:
-    """Checks at an interval. ``SnapshotFiles`` stops the member if there is damage."""
+    """Checks at an interval, and after a row was missed. ``SnapshotFiles`` stops the member if there is damage."""
 
     def __init__(
         self, files: StoreFiles, snapshots: SnapshotFiles, when_committed: Commit, every_s: float
     ) -> None:
-        """With an interval of 0, only what the start has left is checked."""
+        """With an interval of 0, there are no regular checks."""
         self._files = files
         self._snapshots = snapshots
         self._when_committed = when_committed
@@ -35,13 +39,25 @@ class BackgroundCheck:
     def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()
+        end_checks(self._files.member)
 
     async def _run(self, *, is_due: bool) -> None:
         if is_due:
             await self._check()
-        while self._every_s:
-            await asyncio.sleep(self._every_s)
+            end_checks(self._files.member)
+        while True:
+            await self._wait_until_due()
+            has_missed, self._files.view.has_missed = self._files.view.has_missed, False
             await self._check()
+            if has_missed:  # the files were not the cause, so it may happen again
+                await asyncio.sleep(RETRY_S)
+
+    async def _wait_until_due(self) -> None:
+        due_s = time.monotonic() + (self._every_s or math.inf)
+        while (left_s := due_s - time.monotonic()) > 0:
+            if self._files.view.has_missed:
+                return
+            await asyncio.sleep(min(left_s, LOOK_EVERY_S))
 
     async def _check(self) -> None:
         while True:

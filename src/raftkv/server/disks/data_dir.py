@@ -57,7 +57,7 @@ from raftkv.server.disks.needs_repair import (
     read_reason,
 )
 from raftkv.server.disks.read_ahead import read_ahead
-from raftkv.server.disks.start_check import check_store, guarding_load
+from raftkv.server.disks.start_check import begin_checks, check_store, end_checks
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config, check_log_place
 from raftkv.server.settings.flags import ConfigError
@@ -79,9 +79,14 @@ class StoreView:
     def __init__(self, view: View) -> None:
         self.view = view
         self.index = IndexView(view)
+        self.has_missed = False
+        """Whether a row was not found. The store only asks for those that its index names."""
 
     def get_row(self, row_id: int) -> bytes | None:
-        return self.view.get(Table.ROWS, row_id.to_bytes(8, "big"))
+        row = self.view.get(Table.ROWS, row_id.to_bytes(8, "big"))
+        if row is None:
+            self.has_missed = True
+        return row
 
     def get_rows(self, row_ids: Iterable[int]) -> Iterator[bytes | None]:
         """Several rows."""
@@ -434,8 +439,10 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
         read_anew(member / "store" / "data.mdb")
     read_ahead(member / "store" / "data.mdb")
     wal, contents = Wal.open(wal_dir)
-    with guarding_load(member, progress):
-        kv, corrections, is_checked = _prepare_keys(member / "store", progress)
+    begin_checks(member, progress)
+    kv, corrections, is_checked = _prepare_keys(member / "store", progress)
+    if is_checked:
+        end_checks(member)
     environment = Environment(member / "store")
     environment.correct_checksums(corrections)
     view = StoreView(environment.view())
@@ -480,7 +487,9 @@ def _check_own_log(config: Config, view: View, contents: WalContents) -> None:
     """
     log, log_term = contents.metadata, contents.hard_state.term
     member_id, cluster_id = map(view.number, (schema.META_MEMBER_ID, schema.META_CLUSTER_ID))
-    if not member_id:
+    # IDs have no checksum. They are hashes, so those of another member differ in many bits.
+    differences = member_id ^ log.member_id, cluster_id ^ log.cluster_id
+    if not member_id or not cluster_id or sum(map(int.bit_count, differences)) == 1:
         problem = f"--data-dir {config.data_dir}: the store has lost its metadata"
         raise NeedsRepairError(Reason.DAMAGED, f"{problem}; {DAMAGE_REMEDY}")
     if member_id != log.member_id:

@@ -14,6 +14,10 @@ from raftkv.snapshot.between_members import spool_file, spool_pages, unpack_file
 from raftkv.snapshot.export import export_file
 
 number = schema.encode_number
+NEXT_ENTRY = [
+    (Table.META, schema.META_APPLIED_INDEX, number(6)),
+    (Table.META, schema.META_APPLIED_TERM, number(2)),
+]
 
 
 def write(store, rows, **options):
@@ -78,7 +82,7 @@ def test_no_snapshot_is_made_of_damage(tmp_path, snapshot, row):
 
 @pytest.mark.parametrize("spool", [spool_file, spool_pages])
 def test_a_snapshot_of_an_older_release_gets_checksums(store, spool):
-    write_without_checksums(store, [(Table.META, schema.META_APPLIED_INDEX, number(6))])
+    write_without_checksums(store, NEXT_ENTRY)
     spool(store, store / "snapshot")
     unpack_file(store / "snapshot", store / "unpacked")
     assert check(store / "unpacked") == {}
@@ -94,8 +98,9 @@ def test_an_older_release_may_begin_the_chain_and_change_nothing_else(store):
         check(store)
 
 
-def test_an_applied_index_that_fell_is_damage(store):
-    write_without_checksums(store, [(Table.META, schema.META_APPLIED_INDEX, number(4))])
+@pytest.mark.parametrize("applied", [4, 7])
+def test_an_applied_index_that_changed_alone_is_damage(store, applied):
+    write_without_checksums(store, [(Table.META, schema.META_APPLIED_INDEX, number(applied))])
     with pytest.raises(CorruptionError, match="metadata"):
         check(store)
 
@@ -104,7 +109,7 @@ def test_an_applied_index_that_fell_is_damage(store):
 @pytest.mark.parametrize(
     "rows",
     [
-        [(Table.META, schema.META_APPLIED_INDEX, number(6)), (Table.V2, number(1), b"new")],
+        [*NEXT_ENTRY, (Table.V2, number(1), b"new")],
         [(Table.ROWS, number(0), None)],
     ],
     ids=["an entry", "a compacted row"],
