@@ -44,12 +44,9 @@ def archiving(client: Client, first: int) -> Iterator[list[tuple[int, int]]]:
 def fall_behind(cluster: RelayedCluster, way: tuple[str, str]) -> None:
     """Slow a way down so gently that heartbeats keep coming, until it takes longer than we wait."""
     distances_s = cluster.relays.conditions.distances_s
-
-    def grow() -> bool:
+    while distances_s.get(way, 0) <= WAIT_S * PATIENCE + 5:
         distances_s[way] = distances_s.get(way, 0) + 0.12
-        return distances_s[way] > WAIT_S * PATIENCE + 5
-
-    wait_for(grow, 120, "the way is long")
+        time.sleep(0.02)  # the pace is the subject: a larger step would start an election
 
 
 @pytest.mark.parametrize("engine", ENGINES)
