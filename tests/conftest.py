@@ -22,6 +22,9 @@ settings.register_profile(
     "seeded", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("seeded")  # the same inputs each time, however busy the machine is
+for _name in [name for name in os.environ if name.startswith("AWS_")]:
+    del os.environ[_name]
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # no test may ask a cloud for its role
 os.environ.pop("PYTHONUNBUFFERED", None)  # it would hide a line that a program holds back
 
 SHOWN_LINES = 30

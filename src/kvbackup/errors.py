@@ -16,6 +16,18 @@ class UnreadableError(BackupError):
         self.name = name
 
 
+class BeyondEndError(BackupError):
+    """A revision is later than the last archived one."""
+
+
+class ColdError(BackupError):
+    """An object is in cold storage. Only its metadata can be read."""
+
+
+class DeniedError(BackupError):
+    """The storage does not allow a request with these credentials."""
+
+
 @frozen
 class Terms:
     """What a front end calls its settings and commands. Messages use them to name the remedy."""
@@ -34,6 +46,8 @@ class Terms:
     region: str = "the region"
     authority: str = "the CA bundle"
     settings: str = "the bucket's settings"
+    add_key: str = ""
+    """How to read an object that has an earlier key, if not by `set_key`."""
 
 
 PLAIN_TERMS = Terms()

@@ -191,6 +191,7 @@ def test_only_the_charm_and_its_shell_know_ops() -> None:
         ("charmhelpers", "src/etcd_charm/workload/machine/host.py"),
         ("jinja2", "src/etcd_charm/workload/engines/config_files.py"),
         ("lmdb", "src/raftkv/backend/environment.py"),
+        ("botocore", "src/kvbackup/storage/aws.py"),
         ("minio", "src/kvbackup/storage/s3.py"),
         ("uvloop", "src/raftkv/server/process/event_loop.py"),
     ],

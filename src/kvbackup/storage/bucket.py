@@ -1,7 +1,7 @@
 """The address and the credentials of an S3 bucket."""
 
 from dataclasses import field
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
@@ -28,6 +28,14 @@ class Bucket:
     """What the provider wants to be sent with each object, such as its encryption by the server."""
     authorities: str = field(default="", repr=False)
     """The authority of the server's certificate, as PEM; empty for the well-known ones."""
+
+
+class Login(NamedTuple):
+    """The credentials that sign one request."""
+
+    access_key: str
+    secret_key: str
+    session_token: str = ""
 
 
 def is_endpoint(url: str) -> bool:

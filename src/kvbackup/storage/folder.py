@@ -9,11 +9,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from kvbackup.errors import BackupError
+from kvbackup.errors import BackupError, DeniedError
 from kvbackup.storage.interface import Entry, Storage, read_pieces
 from kvclient.archive.times import format_time
 
 _PARTIAL: Final = ".part"
+_FSCK: Final = "lost+found"
+"""At the top of a volume. Only root can read it."""
 ABANDONED_S: Final = 86_400
 """A partial file that has not grown for so long belongs to a process that was killed."""
 
@@ -62,7 +64,7 @@ class FolderStorage(Storage):
     def _walk(self, folder: Path, skipped: str) -> Iterator[Entry]:
         for path in folder.iterdir() if folder.is_dir() else ():
             if path.is_dir():
-                yield from self._walk(path, skipped) if path.name != skipped else ()
+                yield from self._walk(path, skipped) if path.name not in (skipped, _FSCK) else ()
             elif not path.name.startswith("."):
                 with suppress(FileNotFoundError):  # an archiver has just joined it with others
                     found, name = path.stat(), str(path.relative_to(self._root))
@@ -123,4 +125,5 @@ def _explaining() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise BackupError(f"{error.filename or 'the folder'}: {error.strerror}") from error
+        kind = DeniedError if isinstance(error, PermissionError) else BackupError
+        raise kind(f"{error.filename or 'the folder'}: {error.strerror}") from error

@@ -6,12 +6,15 @@ the store has with what was sent.
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import io
 import queue
+import re
 import ssl
 import threading
-from collections.abc import Generator, Iterable, Iterator, Mapping
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime, timedelta, timezone
@@ -23,12 +26,15 @@ from xml.etree.ElementTree import ParseError
 
 import minio
 import urllib3
+from minio.credentials.credentials import Credentials
+from minio.credentials.providers import Provider
 from urllib3.util import create_urllib3_context
 
 from kvbackup.errors import PLAIN_TERMS, BackupError, Terms
-from kvbackup.storage.bucket import Bucket
+from kvbackup.storage.bucket import Bucket, Login
 from kvbackup.storage.download import FALSE_BODY_BYTES, Download
 from kvbackup.storage.interface import Entry, Storage
+from kvbackup.storage.s3_errors import BUSY, PASSING_CODES, PASSING_STATUSES, explain_refusal
 from kvbackup.storage.whole_headers import POOL_CLASSES
 
 PART_BYTES: Final = 16 << 20
@@ -42,28 +48,15 @@ CONNECT_S: Final = 10.0
 SEND_BYTES: Final = 64 << 10
 READ_S: Final = 120.0
 TRIES: Final = 3
-PASSING_ERRORS: Final = (500, 502, 503, 504)
-"""Answers of a store that is busy or restarts."""
+BACKOFF_S: Final = 0.5
+RETRY_AFTER_MAX_S: Final = 30.0
+"""A store that throttles may ask for hours, and a hook must not wait so long."""
 GLANCE_S: Final = 3.0
 """How long `find_problem` waits to learn whether a bucket can be used."""
 UNFINISHED: Final = timedelta(days=1)
 """No upload takes longer."""
 LOOK: Final = "see whether this machine reaches it"
 METADATA: Final = "x-amz-meta-"
-REMEDIES: Final = {
-    "InvalidAccessKeyId": "it does not know the access key: set {0.access_key}",
-    "SignatureDoesNotMatch": "the secret key is wrong: set {0.secret_key}",
-    "ExpiredToken": "the session token has expired: log in again",
-    "AccessDenied": "it denies access: allow this access key to list, read, write and delete",
-    "NoSuchBucket": "there is no such bucket: create it, or set {0.bucket}",
-    "QuotaExceeded": "it is full: make room there, or raise its quota",
-    "XMinioStorageFull": "its disks are full: make room there",
-    "InsufficientStorage": "it is full: make room there",
-    "EntityTooLarge": "it takes no file of this size: raise its limit",
-    "RequestTimeTooSkewed": "its clock and this machine's differ: set them right",
-    "NoSuchKey": "there is no such snapshot: see {0.listing}",
-}
-"""By the store's error code. The argument is a ``Terms``."""
 
 
 class S3Storage(Storage):
@@ -76,11 +69,15 @@ class S3Storage(Storage):
         *,
         proxy: str = "",
         session_token: str = "",
+        log_in: Callable[[], Login] | None = None,
     ) -> None:
+        """``log_in`` gives renewed credentials, which replace the bucket's."""
         self._bucket = bucket
         self._terms = terms
         self._proxy = proxy
-        self._session_token = session_token
+        self._log_in = log_in or partial(
+            Login, bucket.access_key, bucket.secret_key, session_token
+        )
 
     def find_problem(self) -> str:
         """Return what would keep a snapshot from the bucket, as far as one small question tells.
@@ -279,11 +276,9 @@ class S3Storage(Storage):
         bucket, parts, place = self._bucket, urlsplit(self._bucket.endpoint), self._place
         terms, pool = self._terms, self._make_pool(is_brief=is_brief)
         try:
-            client = minio.Minio(
+            client = _Client(
                 parts.netloc,
-                access_key=bucket.access_key,
-                secret_key=bucket.secret_key,
-                session_token=self._session_token or None,
+                credentials=_Logins(self._log_in),
                 secure=parts.scheme == "https",
                 region=bucket.region or find_region(pool, bucket),
                 http_client=pool,
@@ -294,12 +289,13 @@ class S3Storage(Storage):
                 client.enable_virtual_style_endpoint()  # type: ignore[no-untyped-call]
             yield client
         except minio.S3Error as error:
-            remedy = REMEDIES.get(error.code or "", "").format(terms)
-            remedy = remedy or f"{error.code}: {error.message}"
-            if error.code == "AuthorizationHeaderMalformed":
-                remedy = f"check {terms.region}: {error.message}"
-            raise BackupError(f"{place}: {remedy}") from error
+            name = (error.object_name or "").removeprefix(self._name(""))
+            raise explain_refusal(
+                place, name, error.code or "", error.message or "", terms
+            ) from error
         except (minio.InvalidResponseError, minio.ServerError, ValueError, ParseError) as error:
+            if pool.last_status in PASSING_STATUSES:  # a load balancer answers without XML
+                raise BackupError(f"{place}: {BUSY} (status {pool.last_status})") from error
             misfit = f"no store of S3 is there, or {terms.settings} are wrong"
             raise BackupError(f"{place}: {misfit}: {error}") from error
         except urllib3.exceptions.HTTPError as error:
@@ -307,36 +303,86 @@ class S3Storage(Storage):
         finally:
             pool.clear()
 
-    def _make_pool(self, *, is_brief: bool) -> urllib3.PoolManager:
+    def _make_pool(self, *, is_brief: bool) -> _Pool:
         connect_s, read_s = (GLANCE_S, GLANCE_S) if is_brief else (CONNECT_S, READ_S)
         options: dict[str, Any] = {
             "maxsize": HEAD_READERS,  # a connection beyond it is used for one request
             "timeout": urllib3.Timeout(connect=connect_s, read=read_s),
-            "retries": urllib3.Retry(
+            "retries": _Retry(
                 TRIES,
                 connect=0 if is_brief else None,
                 read=0 if is_brief else None,
-                backoff_factor=0.1 if is_brief else 0.5,
-                status_forcelist=PASSING_ERRORS,
+                backoff_factor=0.1 if is_brief else BACKOFF_S,
+                status_forcelist=PASSING_STATUSES,
                 allowed_methods=None,  # each request may be repeated: an object is replaced by itself
                 raise_on_status=False,  # the last answer says what is wrong
             ),
         }
-        if self._bucket.authorities:
-            options["ssl_context"] = context = create_urllib3_context()
-            # Python takes ASCII only, and the comments of a bundle name authorities in any script.
-            text = self._bucket.authorities.encode("ascii", "ignore").decode()
-            try:
-                context.load_verify_locations(cadata=text)
-            except (ssl.SSLError, ValueError) as error:
-                reason = f"{self._terms.authority} is no certificate: set it again"
-                raise BackupError(f"{self._place}: {reason}") from error
+        if self._bucket.authorities or urlsplit(self._bucket.endpoint).scheme == "https":
+            options["ssl_context"] = self._make_context()
         proxy = self._proxy
         if not proxy:
             return _Pool(**options)
         login = urllib3.util.parse_url(proxy).auth
         headers = urllib3.make_headers(proxy_basic_auth=unquote(login)) if login else None
         return _ProxiedPool(proxy, proxy_headers=headers, **options)
+
+    def _make_context(self) -> ssl.SSLContext:
+        context = create_urllib3_context()
+        # From Python 3.13 on, this flag rejects the CA that a plain `openssl req -x509` makes.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if not self._bucket.authorities:
+            context.load_default_certs()
+            return context
+        # Python takes ASCII only, and the comments of a bundle name authorities in any script.
+        text = self._bucket.authorities.encode("ascii", "ignore").decode()
+        try:
+            context.load_verify_locations(cadata=text)
+        except (ssl.SSLError, ValueError) as error:
+            reason = f"{self._terms.authority} is no certificate: set it again"
+            raise BackupError(f"{self._place}: {reason}") from error
+        return context
+
+
+class _Logins(Provider):
+    """Asks for credentials before each request: an upload may outlast them."""
+
+    def __init__(self, log_in: Callable[[], Login]) -> None:
+        self._log_in = log_in
+
+    def retrieve(self) -> Credentials:
+        return Credentials(*self._log_in())
+
+
+class _Client(minio.Minio):
+    """Adds checksums, repeats what only an error's code shows to be passing, and names objects."""
+
+    def _url_open(  # type: ignore[override]  # `minio` passes the rest by name
+        self, method: str, region: str, **request: Any
+    ) -> urllib3.BaseHTTPResponse:
+        headers = dict(request.pop("headers", None) or {})
+        if method == "PUT":  # Object Lock demands it, and `minio` sends it only over https
+            digest = hashlib.md5(request.get("body") or b"", usedforsecurity=False).digest()
+            headers["Content-MD5"] = base64.b64encode(digest).decode()
+        attempt = 0
+        while True:
+            try:
+                return super()._url_open(method, region, headers=dict(headers), **request)
+            except minio.S3Error as error:
+                is_repeated = error.response.status in PASSING_STATUSES  # by the pool
+                if error.code not in PASSING_CODES or is_repeated or attempt >= TRIES:
+                    raise minio.S3Error(
+                        response=error.response, code=error.code, message=error.message,
+                        resource=None, request_id=None, host_id=None,
+                        object_name=request.get("object_name"),
+                    ) from error  # fmt: skip
+            time.sleep(BACKOFF_S * 2**attempt)
+            attempt += 1
+
+
+class _Retry(urllib3.Retry):
+    def parse_retry_after(self, retry_after: str) -> float:
+        return min(super().parse_retry_after(retry_after), RETRY_AFTER_MAX_S)
 
 
 class _Pool(urllib3.PoolManager):
@@ -345,6 +391,7 @@ class _Pool(urllib3.PoolManager):
     def __init__(self, *given: Any, **options: Any) -> None:
         super().__init__(*given, **options)
         self.pool_classes_by_scheme = POOL_CLASSES
+        self.last_status = 0
 
     def urlopen(
         self, method: str, url: str, *given: Any, **options: Any
@@ -357,6 +404,7 @@ class _Pool(urllib3.PoolManager):
                 view[at : at + SEND_BYTES] for at in range(0, len(body), SEND_BYTES)
             ]
         answer = super().urlopen(method, url, *given, **options)
+        self.last_status = answer.status
         if answer.headers.get("Content-Type", "").startswith("text/xml"):
             answer.headers["Content-Type"] = "application/xml"  # `minio` reads no other error
         return answer
@@ -441,7 +489,10 @@ def _explain(error: urllib3.exceptions.HTTPError, terms: Terms) -> str:
     if "certificate has expired" in text:
         return "its certificate, or its authority's, has ended: renew it there"
     if "CERTIFICATE_VERIFY_FAILED" in text:
-        return f"its certificate is not trusted: set {terms.authority}"
+        reason = re.sub(r".*certificate verify failed: | \(_ssl\.c.*", "", text)
+        if "mismatch" in reason:
+            return f"its certificate is for another name: check {terms.settings} ({reason})"
+        return f"its certificate is not trusted: set {terms.authority} ({reason})"
     return f"no answer: {LOOK} ({text})"
 
 

@@ -8,7 +8,6 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from kvbackup.errors import BackupError, Terms
-from kvbackup.storage import aws
 from kvbackup.storage.folder import FolderStorage
 from kvbackup.storage.interface import Storage
 
@@ -39,15 +38,17 @@ def open_url(url: str, environment: Mapping[str, str], terms: Terms) -> Location
         return Location(FolderStorage(Path("/")), "file:///", name)
     if scheme != "s3" or not host:
         raise BackupError(f"{url} is neither s3://BUCKET/PREFIX nor file:///FOLDER")
-    if find_spec("minio") is None:
+    if find_spec("minio") is None or find_spec("botocore") is None:
         raise BackupError(
             "s3:// needs the extra s3: run pip install 'raftkv[s3]', or in the source folder "
             "pip install '.[s3]'"
         )
+    from kvbackup.storage.aws import AwsProfile  # noqa: PLC0415 - needs the extra
     from kvbackup.storage.s3 import S3Storage  # noqa: PLC0415 - needs the extra
 
-    bucket, token = aws.read_bucket(host, environment)
-    storage = S3Storage(bucket, terms, proxy=_find_proxy(bucket.endpoint), session_token=token)
+    profile = AwsProfile(environment)
+    bucket = profile.describe_bucket(host)
+    storage = S3Storage(bucket, terms, proxy=_find_proxy(bucket.endpoint), log_in=profile.log_in)
     return Location(storage, f"s3://{host}/", path.strip("/"))
 
 

@@ -8,6 +8,7 @@ import io
 import os
 import socket
 import ssl
+import subprocess
 import threading
 from contextlib import contextmanager
 from dataclasses import replace
@@ -155,6 +156,11 @@ def archive(tmp_path):
         (404, "NoSuchBucket", "create it, or set the provider's option bucket"),
         (403, "QuotaExceeded", "make room there"),
         (400, "AuthorizationHeaderMalformed", "check the provider's option region: no"),
+        (403, "InvalidObjectState", "prod-etcd/etcd-snapshot-1.tar.gz is in cold storage"),
+        (301, "PermanentRedirect", "check the provider's option region"),
+        (400, "InvalidToken", "log in again"),
+        (403, "UserSuspended", "the account is disabled"),
+        (503, "SlowDown", "try again later"),
         (400, "SomethingElse", "SomethingElse: no"),
     ],
 )
@@ -577,3 +583,68 @@ def test_a_failed_clean_up_does_not_fail_a_backup(tmp_path, listing):
         bucket = Bucket("backups", "a", "s", endpoint, region="here")
         snapshot_id = put_file(open_s3(bucket), archive, "folder")
     assert objects == {f"/backups/{snapshot_id}": b"data"}
+
+
+@pytest.mark.parametrize(
+    ("status", "code"),
+    [
+        (429, "TooManyRequests"),
+        (503, "SlowDown"),
+        (400, "RequestTimeout"),
+        (408, "RequestTimeout"),
+        (409, "OperationAborted"),
+    ],
+)
+def test_a_passing_refusal_is_repeated_with_the_checksum_of_object_lock(status, code, monkeypatch):
+    monkeypatch.setattr(s3, "TRIES", 1)
+    monkeypatch.setattr(s3, "BACKOFF_S", 0)
+    monkeypatch.setattr(s3, "RETRY_AFTER_MAX_S", 0)
+    checksums, digest = [], hashlib.md5(b"data")
+
+    class Throttling(Answers):
+        def do_PUT(self):
+            self.take()
+            checksums.append(self.headers["Content-MD5"])
+            body = f"<Error><Code>{code}</Code></Error>".encode()
+            self.answer(status if len(checksums) == 1 else 200, body, **{"Retry-After": "9999"})
+
+        def do_HEAD(self):
+            self.answer(200, b"data", ETag=digest.hexdigest())
+
+    with serving(Throttling) as endpoint:
+        open_s3(Bucket("backups", "a", "s", endpoint)).write("name", b"data")
+    assert checksums == [base64.b64encode(digest.digest()).decode()] * 2
+
+
+def test_a_busy_load_balancer_is_not_taken_for_a_wrong_endpoint():
+    class Balancer(Answers):
+        def do_GET(self):
+            self.answer(503, b"<html>", **{"Content-Type": "text/html"})
+
+    with serving(Balancer) as endpoint:
+        assert find_problem(endpoint).endswith("try again later (status 503)")
+
+
+def test_a_plain_private_ca_is_trusted_with_the_defaults_of_python_3_13(tmp_path, monkeypatch):
+    def make_strict():
+        context = urllib3.util.create_urllib3_context()
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(s3, "create_urllib3_context", make_strict)
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN={0} -keyout {0}.key -out {0}.crt"
+    signed = " -CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1"
+    for command in (request.format("ca"), request.format("s3") + signed):
+        subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "s3.crt", tmp_path / "s3.key")
+    with serving(EmptyBucket, context) as endpoint:
+        bucket = Bucket(
+            "backups", "a", "s", endpoint, authorities=(tmp_path / "ca.crt").read_text()
+        )
+        assert open_s3(bucket).list_objects("") == []
+        assert find_problem(endpoint).endswith("(unable to get local issuer certificate)")
+        other = replace(bucket, endpoint=endpoint.replace("127.0.0.1", "localhost"))
+        assert "is for another name" in open_s3(other).find_problem()
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.crt"))
+        assert find_problem(endpoint) == "", "the same for a CA of the system"
