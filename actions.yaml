@@ -137,7 +137,14 @@ restore:
       description: Path of a snapshot file on this unit, to use instead of the `snapshot` resource.
     id:
       type: string
-      description: ID of a snapshot in the S3 bucket, as shown by `list-snapshots`.
+      description: |
+        ID of a snapshot in the S3 bucket, as shown by `list-snapshots`. Without `time` or `revision`,
+        later changes are left out, and a `warning` says so.
+    repository:
+      type: string
+      description: |
+        An application's repository in the S3 bucket, as shown by `list-snapshots`. Selects its latest
+        state, unless you set `time` or `revision`.
     time:
       type: string
       description: |
@@ -183,7 +190,8 @@ list-snapshots:
     List the snapshots on this unit and in the S3 bucket.
     The newest snapshot is listed first. Each snapshot in the bucket is shown with its ID. If the
     list is too long, the oldest snapshots are omitted, but the result `count` still includes them.
-    The result `restorable` shows the times and revisions available for point-in-time recovery.
+    The result `restorable` shows the times and revisions available for point-in-time recovery. The
+    result `repositories` shows them for every application in the bucket, with its latest state.
   params:
     target:
       type: string
@@ -204,7 +212,14 @@ verify-snapshot:
       description: Path of a snapshot file on this unit, to use instead of the `snapshot` resource.
     id:
       type: string
-      description: ID of a snapshot in the S3 bucket, as shown by `list-snapshots`.
+      description: |
+        ID of a snapshot in the S3 bucket, as shown by `list-snapshots`. Without `time` or `revision`,
+        later changes are left out, and a `warning` says so.
+    repository:
+      type: string
+      description: |
+        An application's repository in the S3 bucket, as shown by `list-snapshots`. Selects its latest
+        state, unless you set `time` or `revision`.
     time:
       type: string
       description: Verify the data that the `restore` action would recover for this time (UTC).

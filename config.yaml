@@ -153,6 +153,11 @@ options:
     description: |
       Juju secret that holds the encryption key for backups in the S3 bucket. The secret must have a
       field named `key`, with a value of at least 16 characters. Grant the secret to the application.
+  old-snapshot-keys:
+    type: secret
+    description: |
+      Juju secret that holds earlier values of `snapshot-key`, one in each field. The fields can have
+      any names. The charm uses these keys only to read backups. Grant the secret to the application.
   follow:
     type: secret
     description: |

@@ -31,6 +31,7 @@ nav:
       - docs/how-to/replace-a-dead-machine.md
       - docs/how-to/recover-from-lost-quorum.md
       - docs/how-to/restore.md
+      - docs/how-to/recover-a-lost-application.md
       - docs/how-to/point-in-time-recovery.md
       - docs/how-to/revert-keys.md
       - docs/how-to/undo-a-restore.md

@@ -102,6 +102,7 @@ variable "config" {
       "memory-limit",
       "metrics-port",
       "network-profile",
+      "old-snapshot-keys",
       "pause-after-unit-refresh",
       "port",
       "quota",

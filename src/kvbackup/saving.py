@@ -1,25 +1,33 @@
 """Saves a snapshot of a running member in a repository."""
 
 import time
+from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from kvbackup import snapshot_files
+from kvbackup.errors import BackupError
 from kvbackup.repository import layout
-from kvbackup.repository.histories import name_history
+from kvbackup.repository.histories import make_branch, name_history
 from kvbackup.repository.layout import Kind
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.retention import Retention
 from kvclient import Client, Unavailable
+from kvclient.archive.chain import find_end
 from kvclient.archive.following import look_at_any
 
 
 def save_snapshot(
-    client: Client, repository: Repository, scratch: Path, retention: Retention | None
+    client: Client,
+    repository: Repository,
+    scratch: Path,
+    retention: Retention | None,
+    say: Callable[[str], None] = lambda _: None,
 ) -> tuple[str, bool]:
     """Save a snapshot. With a retention it counts as scheduled, and what has expired is deleted.
 
-    ``scratch`` needs room for the database and its packed copy.
+    ``scratch`` needs room for the database and its packed copy. ``say`` hears of each deletion.
 
     Returns:
         The snapshot's ID, and whether archived changes can continue it. They cannot if the member has no
@@ -35,21 +43,49 @@ def save_snapshot(
 
         client.snapshot(write)
     last = _look(client)[1] if first else 0
-    branch = repository.find_branch(cluster_id)
+    branch = _choose_branch(client, repository, cluster_id) if last else ""
     place = layout.format_place(cluster_id, first, last, branch) if last else ""
-    taken = {layout.read_second(entry.name) for entry in repository.list_snapshots()}
-    while second in taken:
-        second += 1
     kind = Kind.MANUAL if retention is None else Kind.SCHEDULED
     with (scratch / "packed").open("w+b") as packed:
         snapshot_files.pack(snapshot_files.SnapshotContent(database), packed, repository.meter)
         database.unlink()
         packed.seek(0)
-        snapshot_id = repository.add_snapshot(layout.name_snapshot(second), packed, kind, place)
+        snapshot_id = repository.add_snapshot(repository.choose_name(second), packed, kind, place)
     if retention is not None and place:
-        repository.prune_snapshots(snapshot_id, retention)
-        repository.prune_segments(name_history(cluster_id, branch), retention)
+        prune(repository, snapshot_id, name_history(cluster_id, branch), retention, say)
     return snapshot_id, bool(place)
+
+
+def prune(
+    repository: Repository,
+    newest_id: str,
+    history: str,
+    retention: Retention,
+    say: Callable[[str], None],
+) -> None:
+    """Delete what has expired with a new snapshot, and say what that was."""
+    show = repository.terms.snapshot.format
+    try:
+        repository.prune_snapshots(newest_id, retention, lambda one: say(f"Deleted {show(one)}"))
+        segments = repository.prune_segments(history, retention)
+    except BackupError as error:
+        raise BackupError(
+            f"{show(newest_id)} is saved, but expired backups remain: {error}"
+        ) from error
+    for folder, count in Counter(name.rpartition("/")[0] for name in segments).items():
+        say(f"Deleted {count:,} of the segments in {show(folder)}")
+
+
+def _choose_branch(client: Client, repository: Repository, cluster_id: int) -> str:
+    """Return the cluster's branch. It begins a new one if it is behind its own backups."""
+    branch = repository.find_branch(cluster_id)
+    history = name_history(cluster_id, branch)
+    own = [one.base.revision for one in repository.list_continued() if one.history == history]
+    stored = max([find_end(repository.list_segments(history)), *own])
+    if 0 < _look(client)[1] < stored:  # in this order, because an archiver may be uploading
+        branch = make_branch(branch, int(time.time()), 0)
+        repository.begin(name_history(cluster_id, branch))
+    return branch
 
 
 def _look(client: Client) -> tuple[int, int]:

@@ -13,14 +13,16 @@ class FakeStore:
         self.objects: dict[str, bytes] = {}
         self.problem = ""
         self.places: dict[str, str] = {}
+        self.origins: dict[str, str] = {}
         self.made: dict[str, str] = {}
 
     def list_objects(self, folder: str, skipped: str = "") -> list[Entry]:
         prefix = f"{folder}/" if folder else ""
         return [
-            Entry(name, 4, self.made.get(name, "2026-01-02"))
-            for name in sorted(self.objects, reverse=bool(skipped))
-            if name.startswith(prefix) and not (skipped and f"/{skipped}/" in name)
+            Entry(name, len(data), self.made.get(name, "2026-01-02"))
+            for name, data in sorted(self.objects.items(), reverse=bool(skipped))
+            if name.startswith(prefix)
+            and not (skipped and f"/{skipped}/" in f"/{name.removeprefix(prefix)}")
         ]
 
     def list_names(self, folder: str) -> list[str]:
@@ -32,11 +34,12 @@ class FakeStore:
     def read_many(self, names: Iterable[str], size_bytes: int = 0) -> Iterator[tuple[str, bytes]]:
         for name in names:
             if name not in self.objects:
-                raise BackupError("there is no such snapshot")
+                raise BackupError(f"there is no such snapshot or segment, {name}")
             yield name, self.objects[name][: size_bytes or None]
 
     def read_metadata(self, name: str) -> dict[str, str]:
-        return {"place": self.places[name]} if name in self.places else {}
+        found = {"place": self.places.get(name), "origin": self.origins.get(name)}
+        return {key: value for key, value in found.items() if value}
 
     def write(self, name: str, data: bytes) -> None:
         if self.problem:
@@ -49,7 +52,8 @@ class FakeStore:
         self.write(name, b"".join(pieces))
         assert len(self.objects[name]) == size_bytes
         self.places[name] = metadata.get("place", "")
+        self.origins[name] = metadata.get("origin", "")
 
     def delete(self, names: Iterable[str]) -> None:
         for name in names:
-            del self.objects[name]
+            self.objects.pop(name, None)

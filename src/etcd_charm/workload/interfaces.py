@@ -4,7 +4,7 @@ Each interface has one implementation, which `workload.local` assembles, and one
 """
 
 import datetime as dt
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import IO, Protocol
@@ -22,6 +22,7 @@ from etcd_charm.workload.engines.interface import (
     Followed,
     Prepared,
     Proof,
+    Replayed,
     RestoreOptions,
     RestoreReport,
     Salvaged,
@@ -36,6 +37,7 @@ from kvbackup.archiver.report import ArchiveReport
 from kvbackup.storage.bucket import Bucket
 from kvbackup.storage.interface import Storage
 from kvclient import Client
+from kvclient.archive.stream import Part
 
 
 class MemberService(Protocol):
@@ -221,10 +223,11 @@ class Archive(Protocol):
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         """Stop collecting changes. With `brings_rest`, those already collected are still uploaded."""
 
-    def replay_changes(
-        self, archive: Path, changes: Path, arguments: Sequence[str]
-    ) -> tuple[Path, bool]:
-        """Apply changes to a snapshot. Return the result, and whether their histories went unchecked."""
+    def read_uploaded(self, history: str) -> int:
+        """Return the revision up to which this unit knows a history to be uploaded, or 0."""
+
+    def replay_changes(self, archive: Path, parts: Iterable[Part], *, compacts: bool) -> Replayed:
+        """Apply changes to a snapshot in a scratch folder. `compacts` keeps only the last revision."""
 
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         """Return the schedule's first time after `after_s`, and after this unit got the schedule."""

@@ -11,7 +11,6 @@ changes, and reports that it needs another branch.
 """
 
 import contextlib
-import json
 import os
 import shutil
 import sys
@@ -19,7 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, replace
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -28,8 +27,16 @@ from etcdwire.changes.rows import Row
 from etcdwire.changes.segments import SegmentError, Span, decode_segment, name_segment
 from etcdwire.data_classes import frozen
 from etcdwire.messages import RangeRequest
-from kvbackup.archiver.report import REPORT, SPOOL, read_report
-from kvbackup.errors import BackupError
+from kvbackup.archiver.report import (
+    END,
+    REPORT,
+    SEEN,
+    SPOOL,
+    encode_report,
+    read_report,
+    read_uploaded,
+)
+from kvbackup.errors import BackupError, ColdError
 from kvbackup.repository.catalogue import Present, Restorable
 from kvbackup.repository.histories import name_history
 from kvbackup.repository.repository import Repository
@@ -44,8 +51,6 @@ from kvclient.archive.errors import DivergedError
 from kvclient.archive.folder import drop_partial, list_spans, write_segment
 from kvclient.archive.following import Following, look_at_any
 
-END: Final = "end"
-"""The last revision that went from here to the repository."""
 NEWEST: Final = "newest"
 """The last of the segments that went: the cluster is known by it while the repository is away."""
 LOST: Final = "lost"
@@ -53,6 +58,8 @@ LOST: Final = "lost"
 JOINED: Final = 64
 JOINED_BYTES: Final = 32 << 20
 """So many segments, or so large ones, become one."""
+OUTWEIGHING_BYTES_MIN: Final = 16 << 20
+"""Fewer changes are replayed in seconds, however small their snapshot is."""
 SPOOL_BYTES_MAX: Final = 1 << 30
 FREE_BYTES_MIN: Final = 1 << 30
 """Of the disk, which the engine may need."""
@@ -134,6 +141,9 @@ class Archiver:
         """Segments that are here and went to the repository with the current key."""
         self._cared_for = self._begin_at
         self._care_s = 0.0
+        self._pruning_problem = ""
+        self._allowance_bytes = OUTWEIGHING_BYTES_MIN
+        """What may be uploaded before the changes are weighed against their snapshot again."""
         self._lacks_room = False
         self._is_stuck = False
         """Whether taking changes has failed, and has not caught up since: to begin again is no cure."""
@@ -193,7 +203,9 @@ class Archiver:
             pause_s = PAUSE_S
             works = self._following is not None and (self._lacks_room or not self._is_stuck)
             if not self._has_ended and (works or not self._options.collects):
-                self._tell(NO_ROOM.format(self._home) if self._lacks_room else "")
+                self._tell(
+                    NO_ROOM.format(self._home) if self._lacks_room else self._pruning_problem
+                )
             if not self._options.collects:
                 return
             self._has_news.wait(PAUSE_S if self._report.problem else PAUSE_MAX_S)
@@ -212,6 +224,7 @@ class Archiver:
                 name = name_segment(*span)
                 self._repository.write_segment(folder.name, name, (folder / name).read_bytes())
                 write_whole(folder / END, (str(span.last).encode(),))
+                self._allowance_bytes -= (folder / name).stat().st_size
                 self._sent.add(folder / name)
             if not self._is_over.is_set():
                 self._join(folder)
@@ -262,10 +275,10 @@ class Archiver:
         own = [path for path in paths if path in self._sent]
         for some in _split(own) if is_due and is_whole else ():
             if len(some) > 1:
-                with contextlib.suppress(
-                    SegmentError
-                ):  # damaged here, and whole in the repository
+                try:
                     self._repository.write_joined(folder.name, some)
+                except (SegmentError, BackupError) as error:  # the repository has each of them
+                    _log(f"Segments are not joined: {error}")
             self._sent.difference_update(some)
         if paths and (is_due or not is_whole or not self._options.collects):
             for path in paths:
@@ -280,7 +293,9 @@ class Archiver:
         if (
             not history
             or self._has_ended
-            or (begin_at == self._cared_for and now_s < self._care_s)
+            or (
+                begin_at == self._cared_for and now_s < self._care_s and self._allowance_bytes >= 0
+            )
         ):
             return
         if not self._repository.begin(history):
@@ -289,10 +304,19 @@ class Archiver:
         for folder in folders:
             if folder.name != history and not _list_waiting(folder):
                 shutil.rmtree(folder)
-        if self._options.retention is not None:
-            self._repository.prune_segments(history, self._options.retention)
-        is_served = self._check_base(history, first)
-        self._cared_for, self._care_s = begin_at, now_s + (CARE_S if is_served else LACKING_S)
+        self._pruning_problem = self._prune(history)
+        is_well = self._check_base(history, first) and not self._pruning_problem
+        self._cared_for, self._care_s = begin_at, now_s + (CARE_S if is_well else LACKING_S)
+
+    def _prune(self, history: str) -> str:
+        """Delete expired segments. A refusal is returned, so that it delays no upload."""
+        retention = self._options.retention
+        try:
+            if retention and (deleted := self._repository.prune_segments(history, retention)):
+                _log(f"Deleted expired segments: {len(deleted):,}")
+        except BackupError as error:
+            return str(error)
+        return ""
 
     def _check_base(self, history: str, first: int) -> bool:
         """Request a snapshot unless the history has one of its own, with the key, and without a gap.
@@ -301,10 +325,13 @@ class Archiver:
         """
         checked_s, former = int(time.time()), self._report
         found = self._list_continued(history)
-        continued = [
-            one for one in found if one.last_revision >= max(first - 1, find_end(one.segments))
-        ]
-        base = continued[0].base if continued and self._repository.has_key(continued[0]) else None
+        known = read_uploaded(self._home, history)
+        uploaded = max([known, *(one.archived_revision for one in found)])
+        if uploaded > known:
+            with contextlib.suppress(OSError):  # a full disk is reported by the other thread
+                write_whole(self._home / SPOOL / history / SEEN, (str(uploaded).encode(),))
+        continued = [one for one in found if one.last_revision >= max(first - 1, uploaded)]
+        base = continued[0].base if continued and self._has_key(continued[0]) else None
         is_served = (
             base is not None
             and base.history == history
@@ -312,10 +339,27 @@ class Archiver:
         )
         if found and not continued and not former.lacks_snapshot:
             self._change_report(gap_s=checked_s)
-        self._change_report(lacks_snapshot=base is None, requested_s=0 if is_served else checked_s)
-        if not is_served or former.requested_s:
+        is_outweighed = self._weigh(continued[0] if is_served else None)
+        self._change_report(
+            lacks_snapshot=base is None,
+            requested_s=0 if is_served else checked_s,
+            outweighed_s=checked_s if is_outweighed else 0,
+        )
+        if not is_served or former.requested_s or is_outweighed:
             self._wake()
         return is_served
+
+    def _has_key(self, found: Restorable) -> bool:
+        with contextlib.suppress(ColdError):
+            return self._repository.has_key(found)
+        return True  # a new snapshot would go to cold storage too
+
+    def _weigh(self, found: Restorable | None) -> bool:
+        """Return whether the changes outweigh their snapshot, and note when to look again."""
+        snapshot_bytes, changes_bytes = self._repository.weigh(found) if found else (0, 0)
+        limit_bytes = max(snapshot_bytes, OUTWEIGHING_BYTES_MIN)
+        self._allowance_bytes = limit_bytes - changes_bytes % limit_bytes
+        return changes_bytes > limit_bytes
 
     def _list_continued(self, history: str) -> list[Restorable]:
         """The snapshots in the repository that a history's changes may continue, the newest first."""
@@ -334,7 +378,7 @@ class Archiver:
             report = replace(self._report, **changes)
             if report != self._report:
                 self._report = report
-                write_whole(self._home / REPORT, (json.dumps(asdict(report)).encode(),))
+                write_whole(self._home / REPORT, (encode_report(report),))
 
     def _follow(self) -> None:
         self._is_broken = True

@@ -21,7 +21,7 @@ from kvbackup.repository.histories import (
 from kvbackup.repository.layout import is_dated, read_second
 from kvbackup.storage.encrypted import ENCRYPTED
 from kvbackup.storage.interface import Entry
-from kvclient.archive.chain import find_chain
+from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.times import format_time
 
 UPLOAD_S: Final = 3600
@@ -106,6 +106,11 @@ class Restorable:
     def last_revision(self) -> int:
         """The end."""
         return self.chain[-1].last if self.chain else self.base.revision
+
+    @property
+    def archived_revision(self) -> int:
+        """The last one in the repository, even if a gap comes before it."""
+        return max(self.base.revision, find_end(self.segments))
 
     @property
     def reuse(self) -> str:
@@ -235,12 +240,13 @@ def list_continued(bases: Sequence[Base], folders: Folders, present: Present) ->
     ]
 
 
-def is_covered(continued: Sequence[Restorable], earlier_id: str, later_id: str) -> bool:
-    """Whether the changes after one snapshot reach a later one, or that history has no changes at all."""
+def find_cover(
+    continued: Sequence[Restorable], earlier_id: str, later_id: str
+) -> Restorable | None:
+    """Return the changes that lead from one snapshot to a later one; empty if their history has none."""
     later = next((one.base for one in continued if one.base.snapshot_id == later_id), None)
-    return later is not None and any(
-        one.base.snapshot_id == earlier_id
-        and one.history == later.history
-        and (one.last_revision >= later.revision or not one.segments)
-        for one in continued
-    )
+    for one in continued:
+        is_before = later and (one.base.snapshot_id, one.history) == (earlier_id, later.history)
+        if later and is_before and (one.last_revision >= later.revision or not one.segments):
+            return replace(one, chain=tuple(s for s in one.chain if s.first <= later.revision))
+    return None

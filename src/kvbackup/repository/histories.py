@@ -66,6 +66,15 @@ def list_shared(name: str, known: Collection[str]) -> dict[str, int]:
     return found
 
 
+def find_root(name: str, known: Collection[str]) -> str:
+    """Return the first history whose data one inherits.
+
+    Histories with different roots count as different clusters: one that starts empty with the same
+    flags has the same ID.
+    """
+    return [name, *list_shared(name, known)][-1].partition(".")[0]
+
+
 def find_end_s(name: str, known: Collection[str]) -> int:
     """Return by when the cluster went on with another history; 0 if it has not.
 

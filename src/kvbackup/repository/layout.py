@@ -14,6 +14,7 @@ import enum
 import re
 import time
 from typing import Final, NamedTuple
+from urllib.parse import quote
 
 from kvbackup.repository.histories import name_history
 from kvbackup.storage.encrypted import ENCRYPTED
@@ -26,6 +27,8 @@ CHECKSUM: Final = "sha256"
 """Metadata of a plain snapshot. An encrypted one authenticates itself."""
 PLACE: Final = "place"
 """Metadata: see ``format_place``."""
+ORIGIN: Final = "origin"
+"""Metadata: see ``format_origin``. Releases before 0.4 neither write nor read it."""
 _STAMP: Final = "%Y-%m-%d-%H.%M.%S"
 _DATED: Final = re.compile(SNAPSHOT_PREFIX + r"(\d{4}(?:-\d\d){3}(?:\.\d\d){2})\.tar\.gz")
 
@@ -84,10 +87,19 @@ def join(*parts: str) -> str:
 
 
 def find_folder(snapshot_id: str) -> str:
-    """Return the folder of the repository that a snapshot was written to."""
+    """Return the folder of the repository that a snapshot was written to, by its name alone."""
     folder = snapshot_id.rpartition("/")[0]
     parent, _, last = folder.rpartition("/")
     return parent if parent and any(last == kind.value for kind in Kind) else folder
+
+
+def format_origin(folder: str, kind: Kind) -> str:
+    """Return what tells a daily snapshot of `etcd` from a manual one of `etcd/daily`.
+
+    It begins with its version. It leaves out the repository's parents, which a copy changes.
+    """
+    name = quote(folder.rpartition("/")[2], errors="surrogateescape")
+    return f"1/{name}/{kind.name.lower()}"
 
 
 def format_place(cluster_id: int, first: int, last: int, branch: str = "") -> str:

@@ -16,6 +16,7 @@ from etcdwire.changes.segments import Moment
 from etcdwire.data_classes import frozen
 from kvbackup.errors import BackupError, Terms
 from kvbackup.repository.catalogue import Base, Restorable
+from kvbackup.repository.histories import list_shared
 from kvclient.archive.errors import ArchiveError
 from kvclient.archive.passes import Passes
 from kvclient.archive.times import format_time
@@ -82,6 +83,19 @@ def choose_latest(continued: Sequence[Restorable], terms: Terms) -> Restorable:
     return next((one for one in cluster if not one.ended_s), cluster[0])
 
 
+def find_latest_revision(found: Restorable) -> int:
+    """Return the revision that the latest state has at least. A gap may come before it."""
+    end = found.archived_revision
+    return end if end > found.base.last_revision else found.last_revision
+
+
+def needs_changes(found: Restorable, point: Point) -> bool:
+    """Whether a point may be later than the snapshot. One taken during writes has no exact revision."""
+    return (
+        bool(point.second or point.revision) or find_latest_revision(found) > found.base.revision
+    )
+
+
 def find_snapshot_at(continued: Sequence[Restorable], point: Point) -> str:
     """Return a snapshot of exactly a point's revision: the named one, or one of the latest history."""
     for one in continued:
@@ -139,7 +153,8 @@ def list_candidates(
             raise BackupError(
                 f"the bucket has no changes from {point.snapshot_id} to there: see {terms.ranges}"
             )
-        return (reaching or named[-1:])[:1]
+        chosen = (reaching or named[-1:])[0]
+        return [chosen if second else _find_first_history(continued, chosen, revision)]
     later = [one for one in found if not _is_before(one.base, point)]
     found = [one for one in found if _is_before(one.base, point)]
     if not revision:  # a name is only a hint, which the times of the changes have to bear out
@@ -152,6 +167,18 @@ def list_candidates(
             f"may have used it again: use {terms.snapshot.format(former.base.snapshot_id)}, or see {terms.ranges}"
         )
     raise refuse_point(terms)
+
+
+def _find_first_history(
+    continued: Sequence[Restorable], chosen: Restorable, revision: int
+) -> Restorable:
+    """Return an earlier history that has a revision behind a gap: a later one has other data there."""
+    shared = list_shared(chosen.history, [one.history for one in continued])
+    for one in continued:
+        is_forked = shared.get(one.history, revision) < revision <= one.archived_revision
+        if one.base == chosen.base and is_forked:
+            return one
+    return chosen
 
 
 def demand_one_pass(moments: Iterable[Moment], second: int, revision: int) -> None:

@@ -2,6 +2,7 @@
 
 from kvbackup.errors import BackupError
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
+from kvbackup.repository.latest import choose_latest
 from kvbackup.repository.planning import list_distinct
 from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
@@ -23,6 +24,26 @@ def describe_ranges(
     gaps = (gap for base in rebuilt for gap in Restorer(repository).list_gaps(continued, base))
     text = "not by time: after {} and up to {}, because of a rebuild"
     return [*lines, *dict.fromkeys(text.format(gap.after, gap.until) for gap in gaps)]
+
+
+def describe_latest(
+    repository: Repository, retention: Retention, present: Present = UNKNOWN
+) -> str:
+    """Return the revision and the time of the latest state, or why it cannot be restored."""
+    try:
+        found = choose_latest(
+            repository, repository.list_continued(retention, present=present), present
+        )
+        if found.last_revision < found.archived_revision > found.base.last_revision:
+            return f"not restorable: {repository.name_missing(found.history, found.last_revision + 1)} is missing"
+        if not repository.has_key(found):
+            return f"not with this {repository.terms.key}"
+        if found.last_revision == found.base.revision:
+            return f"{found.base.named_at} (revision {found.last_revision})"
+        end = repository.read_end(found)
+    except BackupError as error:
+        return f"not known: {error}"
+    return f"{format_time(end.last_second)} (revision {end.last})"
 
 
 def _describe(repository: Repository, found: list[Restorable]) -> list[str]:

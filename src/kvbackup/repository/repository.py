@@ -22,52 +22,51 @@ from etcdwire.changes.segments import (
     decode_segment,
     name_segment,
 )
-from kvbackup.errors import PLAIN_TERMS, BackupError, Terms, UnreadableError
+from kvbackup.errors import PLAIN_TERMS, BackupError, ColdError, Terms, UnreadableError
 from kvbackup.progress import Meter
 from kvbackup.repository import catalogue, layout
 from kvbackup.repository.catalogue import UNKNOWN, Base, Folders, Present, Restorable
-from kvbackup.repository.histories import find_end_s, parse_history
-from kvbackup.repository.layout import BEGUN, CHANGES, CHECKSUM, PLACE, Kind
+from kvbackup.repository.histories import find_end_s, list_shared, parse_history
+from kvbackup.repository.layout import BEGUN, CHANGES, CHECKSUM, ORIGIN, PLACE, Kind
+from kvbackup.repository.ownership import (
+    Survey,
+    find_repository,
+    list_repositories,
+    list_snapshots,
+)
 from kvbackup.repository.planning import list_distinct
 from kvbackup.repository.retention import (
     Retention,
     list_expired_segments,
     list_expired_snapshots,
     select_bases,
+    select_needed,
 )
 from kvbackup.storage.encrypted import EncryptedStorage, is_encrypted
 from kvbackup.storage.interface import Entry, Storage, read_pieces
 
+__all__ = [
+    "LOOKED_AT",
+    "NEWEST",
+    "Repository",
+    "find_repository",
+    "list_repositories",
+    "list_snapshots",
+    "shorten",
+]
+
 LOOKED_AT: Final = 20
 """The catalogue has at least so many of the newest snapshots. Each one costs a request."""
 NEWEST: Final = Retention(LOOKED_AT)
-
-
-def list_snapshots(storage: Storage, folder: str = "") -> list[Entry]:
-    """Return the snapshots of all repositories below a folder, the newest first."""
-    found = [one for one in storage.list_objects(folder, CHANGES) if layout.is_snapshot(one.name)]
-    return sorted(found, key=lambda entry: entry.name.rpartition("/")[2], reverse=True)
-
-
-def list_repositories(storage: Storage, folder: str) -> list[str]:
-    """Return the folders with snapshots at or below a folder, without their own subfolders."""
-    found = {layout.find_folder(entry.name) for entry in list_snapshots(storage, folder)}
-    return sorted(one for one in found if not any(one.startswith(f"{top}/") for top in found))
-
-
-def find_repository(storage: Storage, snapshot_id: str) -> str:
-    """Return the folder of a snapshot's repository. It may have been moved to a subfolder."""
-    written_to = folder = layout.find_folder(snapshot_id)
-    while "/" in folder and not storage.list_objects(f"{folder}/{CHANGES}"):
-        folder = folder.rpartition("/")[0]
-    is_found = folder == written_to or storage.list_objects(f"{folder}/{CHANGES}")
-    return folder if is_found else written_to
+READ_AHEAD_BYTES: Final = 32 << 20
+"""Of segments that are downloaded at once, and so held in memory."""
 
 
 class Repository:
     """The snapshots and segments in one folder of a storage.
 
-    With a key, all new objects are encrypted. Methods raise ``BackupError``.
+    With a key, all new objects are encrypted. Old keys only read, so a writer is given none: it must
+    see whether the current key alone opens the backups. Methods raise ``BackupError``.
     """
 
     def __init__(
@@ -77,15 +76,16 @@ class Repository:
         key: str = "",
         terms: Terms = PLAIN_TERMS,
         meter: Meter | None = None,
+        old_keys: Sequence[str] = (),
     ) -> None:
         self.folder = folder
         self.terms = terms
         self.meter = meter or Meter()
-        self._storage = EncryptedStorage(storage, key, terms)
+        self._storage = EncryptedStorage(storage, key, terms, old_keys)
         self._changes = layout.join(folder, CHANGES)
         self._replaced: list[str] = []
-        self._opened: set[str] = set()
-        """Objects that the key is known to fit."""
+        self._sizes: dict[str, int] = {}
+        """Of the segments, as they were last listed."""
 
     @property
     def encrypts(self) -> bool:
@@ -93,12 +93,23 @@ class Repository:
 
     def list_snapshots(self) -> list[Entry]:
         """Return the snapshots, the newest first."""
-        return list_snapshots(self._storage, self.folder)
+        owners = Survey(self._storage, self.folder).find_owners()
+        return [entry for entry, owner in owners.items() if owner == self.folder]
+
+    def choose_name(self, second: int) -> str:
+        """Return a snapshot's name that is free, also in nested repositories: they may share a folder."""
+        taken = {
+            layout.read_second(one.name) for one in list_snapshots(self._storage, self.folder)
+        }
+        while second in taken:
+            second += 1
+        return layout.name_snapshot(second)
 
     def add_snapshot(self, name: str, stream: IO[bytes], kind: Kind, place: str = "") -> str:
         """Upload a packed snapshot and return its ID. See ``layout.format_place``."""
         snapshot_id = layout.join(self.folder, kind.value, name) + self._storage.suffix
         metadata = {PLACE: place} if place else {}
+        metadata[ORIGIN] = layout.format_origin(self.folder, kind)
         if not self.encrypts:
             metadata[CHECKSUM] = _hash(read_pieces(stream))
         size_bytes = stream.seek(0, io.SEEK_END)
@@ -124,7 +135,10 @@ class Repository:
         """Write consecutive segments as one.
 
         The segments that it replaces are deleted by the next call, because a restore may be reading them.
+        If the storage refuses that, nothing is written: it would keep every change twice.
         """
+        self._storage.delete(self._replaced)
+        self._replaced = []
         segments = [(path.name, decode_segment(path.read_bytes())) for path in paths]
         builder = SegmentBuilder(segments[0][1].header.cluster_id)
         leases: dict[int, int] = {}
@@ -133,44 +147,74 @@ class Repository:
             add_leases(leases, segment.leases)
         joined = name_segment(builder.first, builder.last)
         self.write_segment(history, joined, builder.finish(leases))
-        self._storage.delete(self._replaced)
         self._replaced = [self._name_segment(history, one) for one, _ in segments if one != joined]
 
     def begin(self, history: str) -> bool:
         """Make a history known. Return whether it is the cluster's latest."""
-        folders = self._list_folders()
+        folders = self.list_folders()
         if history not in folders and "-" in history:
             self._storage.write(f"{self._changes}/{history}/{BEGUN}", history.encode())
         return not find_end_s(history, folders)
 
     def find_branch(self, cluster_id: int) -> str:
         """Return the latest branch of a cluster; empty if it has only its first history."""
-        known = ((parse_history(name), name) for name in self._list_folders())
+        known = ((parse_history(name), name) for name in self.list_folders())
         own = [
             (one.begun_s, name) for one, name in known if one and one.cluster == f"{cluster_id:x}"
         ]
         return max(own, default=(0, ""))[1].partition("-")[2]
 
-    def _list_folders(self) -> Folders:
-        names = (entry.name for entry in self._storage.list_objects(self._changes))
-        return catalogue.group_segments(names, self._changes)
+    def list_folders(self) -> Folders:
+        sizes = {one.name: one.size_bytes for one in self._storage.list_objects(self._changes)}
+        self._sizes = sizes
+        return catalogue.group_segments(sizes, self._changes)
+
+    def name_missing(self, history: str, revision: int) -> str:
+        """Name the segment that would have a revision. No record keeps where it began and ended."""
+        shared = list_shared(history, self.list_folders())
+        owner = [history, *(name for name, last in shared.items() if revision <= last)][-1]
+        return f"the segment with revision {revision} in {self._changes}/{owner}"
+
+    def weigh(self, found: Restorable) -> tuple[int, int]:
+        """Return the stored bytes of a snapshot, and those of the changes after it."""
+        listed = list_snapshots(self._storage, self.folder)
+        changes_bytes = 0
+        for span in found.chain:  # the first may begin before the snapshot
+            share = min(1, (span.last - found.base.revision) / (span.last - span.first + 1))
+            changes_bytes += int(share * self._sizes.get(found.segments[span], 0))
+        own = (one.size_bytes for one in listed if one.name == found.base.snapshot_id)
+        return sum(own), changes_bytes
 
     def list_segments(self, history: str) -> dict[Span, str]:
         """Return the names of a history's segments by their revisions."""
-        return catalogue.gather_segments(history, self._list_folders())
+        return catalogue.gather_segments(history, self.list_folders())
 
     def _list_bases(self, retention: Retention, named: str = "") -> tuple[list[Base], Folders]:
         """Return the snapshots whose changes are kept, and a named one; only those that have a place."""
-        listed = self.list_snapshots()
+        survey = Survey(self._storage, self.folder)
+        owners, folders = survey.find_owners(), self.list_folders()
+        listed = [
+            one for one, owner in owners.items() if owner == self.folder or one.name == named
+        ]
         ids = [entry.name for entry in listed]
         wanted = {named, *select_bases(ids, self.folder, retention, int(time.time()))}
-        places = [(one, self._read_place(one.name, named)) for one in listed if one.name in wanted]
-        return catalogue.list_bases(places, self._list_folders())
+        unseen = {history for history in folders if folders[history]}
+        places = []
+        for one in listed:
+            # There may be thousands of manual snapshots, and each place costs a request.
+            if unseen or one.name in wanted or one.name.rpartition("/")[0] != self.folder:
+                places.append((one, place := self._read_place(survey, one.name, named)))
+                if layout.is_dated(one.name):
+                    unseen.discard(place.partition("/")[0])
+        wanted |= select_needed(
+            *catalogue.list_bases(places, folders), retention, int(time.time())
+        )
+        return catalogue.list_bases([one for one in places if one[0].name in wanted], folders)
 
-    def _read_place(self, snapshot_id: str, named: str) -> str:
+    def _read_place(self, survey: Survey, snapshot_id: str, named: str) -> str:
         """Return a snapshot's place. Our access key may not read a file that somebody else has added."""
         try:
-            return self._storage.read_metadata(snapshot_id).get(PLACE, "")
+            return survey.read_metadata(snapshot_id).get(PLACE, "")
         except BackupError:
             if snapshot_id == named or layout.parse_dated(snapshot_id, self.folder):
                 raise
@@ -189,36 +233,55 @@ class Repository:
         """Return the snapshots that changes follow, as ``list_distinct`` leaves them."""
         return list_distinct(self.list_continued(retention, present=present))
 
-    def prune_snapshots(self, newest_id: str, retention: Retention) -> list[str]:
-        """Delete the snapshots that have expired with a new one, and return their IDs."""
+    def prune_snapshots(
+        self, newest_id: str, retention: Retention, report: Callable[[str], None] = lambda _: None
+    ) -> list[str]:
+        """Delete the snapshots that have expired with a new one. Report each ID, and return all."""
         continued = self.list_continued(retention) if retention.window_s else []
 
         def is_covered(earlier: str, later: str) -> bool:
-            return catalogue.is_covered(continued, earlier, later) and all(
-                fits for _, fits in self._storage.try_key((earlier, later))
-            )
+            cover = catalogue.find_cover(continued, earlier, later)
+            with suppress(ColdError):  # in doubt both stay
+                return cover is not None and self.has_key(cover) and self._opens(later)
+            return False
 
         ids = (entry.name for entry in self.list_snapshots())
         expired = list_expired_snapshots(ids, self.folder, newest_id, retention, is_covered)
+        if expired:
+            needed = select_needed(
+                *self._list_bases(retention), retention, layout.read_second(newest_id)
+            )
+            expired = [one for one in expired if one not in needed]
+        for snapshot_id in expired:
+            self._storage.delete([snapshot_id])
+            report(snapshot_id)
+        return expired
+
+    def prune_segments(self, present: str, retention: Retention) -> list[str]:
+        """Delete and return the segments that no kept snapshot needs. ``present``: the cluster's history."""
+        expired = list_expired_segments(*self._list_bases(retention), present)
         self._storage.delete(expired)
         return expired
 
-    def prune_segments(self, present: str, retention: Retention) -> None:
-        """Delete the segments that no kept snapshot needs. ``present`` is the cluster's history."""
-        self._storage.delete(list_expired_segments(*self._list_bases(retention), present))
-
     def find_other_key(self) -> UnreadableError | None:
-        """Return why the key does not open the newest snapshot, or without one the newest segment."""
-        snapshots = (one.name for one in self.list_snapshots() if layout.is_dated(one.name))
-        name = next(snapshots, "")
-        if not name and (segments := self._storage.list_objects(self._changes)):
-            name = max(segments, key=lambda entry: (entry.modified_at, entry.name)).name
-        tried = self._storage.try_key([name] if is_encrypted(name) else [])
-        return None if all(fits for _, fits in tried) else self._storage.refuse_key(name)
+        """Return why the key does not open the newest snapshot, or failing that the newest segment."""
+        for name in self._list_newest():
+            with suppress(ColdError):
+                is_locked = is_encrypted(name) and not self._opens(name)
+                return self._storage.refuse_key(name) if is_locked else None
+        return None
+
+    def _list_newest(self) -> Iterator[str]:
+        yield from [one.name for one in self.list_snapshots() if layout.is_dated(one.name)][:1]
+        own = {name for segments in self.list_folders().values() for name in segments.values()}
+        if found := [one for one in self._storage.list_objects(self._changes) if one.name in own]:
+            yield max(found, key=lambda entry: (entry.modified_at, entry.name)).name
+
+    def _opens(self, name: str) -> bool:
+        return dict(self._storage.try_key([name]))[name]
 
     def has_key(self, found: Restorable) -> bool:
-        """Whether the key opens a snapshot and all its changes. Some may have had another key."""
-        self._opened.intersection_update(found.segments.values())
+        """Whether the keys open a snapshot and all its changes. Some may have had another key."""
         return not self._find_locked(found)
 
     def cut_to_key(self, found: Restorable) -> Restorable:
@@ -233,14 +296,21 @@ class Repository:
         """Return the first of a snapshot and its changes that has another key; empty if none has."""
         later = (found.segments[span] for span in found.chain if span.last > found.base.revision)
         snapshot_id = found.base.snapshot_id
-        names = list(filter(is_encrypted, (snapshot_id, *later)))
-        if snapshot_id not in names and not layout.is_dated(snapshot_id):
-            names.insert(0, snapshot_id)  # it may have lost its suffix when it was renamed
-        for name, fits in self._storage.try_key([one for one in names if one not in self._opened]):
-            if not fits:
-                return name
-            self._opened.add(name)
-        return ""
+        is_renamed = not layout.is_dated(snapshot_id)  # it may have lost its suffix then
+        if (is_encrypted(snapshot_id) or is_renamed) and not self._opens(snapshot_id):
+            return snapshot_id
+        return self._storage.find_locked(list(filter(is_encrypted, later)))
+
+    def _read_ahead(self, names: Iterable[str]) -> Iterator[tuple[str, bytes]]:
+        batch: list[str] = []
+        size_bytes = 0
+        for name in names:
+            batch.append(name)
+            size_bytes += self._sizes.get(name, 0)
+            if size_bytes >= READ_AHEAD_BYTES:
+                yield from self._storage.read_many(batch)
+                batch, size_bytes = [], 0
+        yield from self._storage.read_many(batch)
 
     def read_segments(self, names: Iterable[str]) -> Iterator[tuple[str, Segment, bytes]]:
         """Give verified segments in order, each with its name and its plain bytes.
@@ -248,7 +318,7 @@ class Repository:
         Raises:
             UnreadableError: one is damaged, or has another key.
         """
-        for name, data in self._storage.read_many(names):
+        for name, data in self._read_ahead(names):
             try:
                 segment = decode_segment(data)
             except SegmentError as error:

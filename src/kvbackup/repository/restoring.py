@@ -1,25 +1,34 @@
 """Chooses a snapshot for a point in time, and downloads the segments that lead there.
 
-The result is a folder of segments. ``kvclient.archive.folder.History`` replays it.
+They come one at a time, so a restore needs no room for them. ``kvclient.archive.stream`` replays them.
 """
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+import tempfile
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import IO
 
-from etcdwire.changes.segments import Moment, Segment, Span, decode_segment, name_segment
-from kvbackup.errors import BackupError, UnreadableError
+from etcdwire.changes.segments import (
+    Moment,
+    Segment,
+    Span,
+    decode_segment,
+    name_segment,
+)
+from kvbackup.errors import BackupError, BeyondEndError, UnreadableError
 from kvbackup.repository import planning
 from kvbackup.repository.catalogue import UNKNOWN, Base, Present, Restorable
 from kvbackup.repository.histories import list_shared
+from kvbackup.repository.latest import choose_latest
 from kvbackup.repository.planning import Gap, Point
 from kvbackup.repository.repository import NEWEST, Repository, shorten
 from kvbackup.repository.retention import Retention
 from kvclient.archive.chain import find_chain, find_end
 from kvclient.archive.errors import ArchiveError
 from kvclient.archive.folder import History, list_spans
+from kvclient.archive.stream import Part
 from kvclient.archive.times import format_time
 
 
@@ -48,9 +57,9 @@ class Restorer:
         terms = self._terms
         continued = self._repository.list_continued(retention, point.snapshot_id, present)
         if not point.second and not point.revision:
-            return planning.choose_latest(continued, terms)
+            return choose_latest(self._repository, continued, present)
         if point.revision:
-            return planning.list_candidates(continued, point, terms)[0]
+            return self._choose_for_revision(continued, point)
         when = format_time(point.second)
         bases = (one.base for one in continued if point.snapshot_id in ("", one.base.snapshot_id))
         newest = next((base for base in bases if base.taken_by < when), None)
@@ -66,6 +75,21 @@ class Restorer:
                 raise BackupError(planning.describe_unchanged(newest, point.second, terms))
             return one
         raise planning.refuse_point(terms)
+
+    def _choose_for_revision(self, continued: Sequence[Restorable], point: Point) -> Restorable:
+        try:
+            return planning.list_candidates(continued, point, self._terms)[0]
+        except BackupError as error:
+            for one in continued:
+                is_meant = (
+                    one.base.snapshot_id == point.snapshot_id
+                    if point.snapshot_id
+                    else not one.reuse
+                )
+                if is_meant and not point.second and one.last_revision < point.revision:
+                    missing = self._repository.name_missing(one.history, one.last_revision + 1)
+                    raise BackupError(f"{error}; {missing} is missing") from None
+            raise
 
     def find_snapshot_at(self, point: Point, retention: Retention = NEWEST) -> str:
         """Return a snapshot that is the state at a point without any changes; empty if there is none."""
@@ -126,28 +150,74 @@ class Restorer:
         with self._create(target) as stream:
             self._repository.fetch_snapshot(snapshot_id, stream)
 
+    def stream(
+        self, found: Restorable, point: Point, scratch: Path
+    ) -> Generator[Part, None, None]:
+        """Give the segments that lead to a point. ``scratch`` needs room for two of them."""
+        if point.revision:
+            yield from self._stream_to_revision(found, point)
+        elif point.second:
+            yield from self._stream_to_time(found, point, scratch)
+        else:
+            end = Point(revision=planning.find_latest_revision(found))
+            for part in self._stream_to_revision(found, end):
+                yield part._replace(is_latest=True)
+
+    def _stream_to_revision(self, found: Restorable, point: Point) -> Generator[Part, None, None]:
+        end = found.base.revision
+        for segment, data in self._download(found, point.revision, point.second):
+            end = max(end, segment.header.last)
+            yield Part(data, point.revision)
+        if max(end, found.base.last_revision) < point.revision:
+            missing = self._repository.name_missing(found.history, end + 1)
+            reason = f"revision {point.revision}: the archive ends there, without {missing}"
+            raise BeyondEndError(str(self._end_at(found.base, end, reason)))
+        yield Part(b"", point.revision)
+
+    def _stream_to_time(
+        self, found: Restorable, point: Point, scratch: Path
+    ) -> Generator[Part, None, None]:
+        """The last two segments tell the revision. All earlier ones end before the time."""
+        with tempfile.TemporaryDirectory(dir=scratch) as directory:
+            window, held = Path(directory), b""
+            for segment, data in self._download(found, 0, point.second):
+                if held:
+                    yield Part(held)
+                for span in sorted(list_spans(window), key=lambda span: span.last)[:-1]:
+                    (window / name_segment(*span)).unlink()
+                self._keep(window, segment, held := data)
+            revision = self._find_revision(found, point, window)
+        if held:
+            yield Part(held, revision)
+        yield Part(b"", revision)
+
     def fetch_until(self, found: Restorable, point: Point, target: Path) -> int:
         """Download the segments up to a point into a folder, and return the point's revision.
 
         For the latest state it returns 0 if the snapshot itself may be that state.
         """
-        if not point.second and not point.revision:
-            end = find_end(found.segments)
-            if end <= found.base.last_revision:
-                return 0
-            point = Point(revision=end)
-        self.fetch(found, target, revision=point.revision, second=point.second)
-        if point.revision:
-            return point.revision
+        if not (
+            point.second or point.revision or found.archived_revision > found.base.last_revision
+        ):
+            return 0
+        for part in self.stream(found, point, target):
+            if part.data:
+                self._keep(target, decode_segment(part.data), part.data)
+        return part.target
+
+    def _find_revision(self, found: Restorable, point: Point, target: Path) -> int:
+        """Return the revision of a time, given a folder with the segments around it."""
         before = max(found.base.revision, find_end(list_spans(target)[:-1]))
         with closing(self._read_moments(found.history, before)) as moments:
             planning.demand_one_pass(moments, point.second, before)
         if _is_state_at(found.base, point.second, target):
             return found.base.revision
+        begin = min((span.first - 1 for span in list_spans(target)), default=0)
         try:
-            return History(target, found.base.revision).find_revision(point.second)
+            return History(target, max(found.base.revision, begin)).find_revision(point.second)
         except ArchiveError as error:
-            raise BackupError(str(error)) from None
+            text = str(error).replace(f"{target}/", "").replace(str(target), "the archive")
+            raise BackupError(text) from None
 
     def _read_moments(self, history: str, revision: int) -> Generator[Moment, None, None]:
         """Give the times of the segments after a revision, up to the first unreadable one."""
@@ -160,7 +230,14 @@ class Restorer:
     def fetch(
         self, found: Restorable, target: Path, *, revision: int = 0, second: int = 0
     ) -> None:
-        """Download segments up to the one that reaches a revision, or else a second; or all of them.
+        """Download segments into a folder, up to a revision or a second; or all of them."""
+        for segment, data in self._download(found, revision, second):
+            self._keep(target, segment, data)
+
+    def _download(
+        self, found: Restorable, revision: int, second: int
+    ) -> Iterator[tuple[Segment, bytes]]:
+        """Give segments up to the one that reaches a revision, or else a second; or all of them.
 
         The archiver goes on meanwhile, and may replace a listed segment by a joined one. A segment that
         is unreadable counts as missing, because others may have its changes. So does one that was
@@ -186,9 +263,9 @@ class Restorer:
                     if second and 0 < found.ended_s < header.last_second:
                         # An archiver that missed a rebuild has taken the rest from the next history.
                         if last := _find_last_seen(segment, found.ended_s):
-                            self._keep(target, *shorten(name, segment, data, last))
+                            yield shorten(name, segment, data, last)
                         return
-                    self._keep(target, segment, data)
+                    yield segment, data
                     is_later = header.last > found.base.revision  # only such changes date it
                     if (has_second and is_later) or 0 < revision <= header.last:
                         return
@@ -202,7 +279,8 @@ class Restorer:
                     raise
         end = max(found.base.revision, reached)
         if after := min((span for span in segments if span.last > end), default=None):
-            lack = f"the bucket lacks revisions {end + 1} to {after.first - 1}"
+            missing = self._repository.name_missing(found.history, end + 1)
+            lack = f"the bucket lacks revisions {end + 1} to {after.first - 1} ({missing})"
             if revision or second or segments[after] in unusable:
                 raise self._end_at(found.base, reached, unusable.get(segments[after], lack))
 

@@ -12,7 +12,8 @@ from typing import Final
 
 from etcdwire.data_classes import frozen
 from kvbackup.repository.catalogue import Base, Folders, may_need
-from kvbackup.repository.layout import Dated, Kind, is_dated, parse_dated
+from kvbackup.repository.histories import find_end_s, find_root
+from kvbackup.repository.layout import Dated, Kind, is_dated, parse_dated, read_second
 
 DAY_S: Final = 86_400
 WEEK_S: Final = 7 * DAY_S
@@ -31,6 +32,8 @@ class Retention:
     count: int
     window_s: int = 0
     """The recovery window; 0 for none."""
+    keeps_other_clusters: bool = True
+    """Whether the last state of every cluster stays, however old it is."""
 
 
 def parse_window(text: str) -> int:
@@ -108,6 +111,49 @@ def select_bases(ids: Sequence[str], folder: str, retention: Retention, now_s: i
         # A manual snapshot may have no place, and its owner may delete it.
         kept += _list_window([one for one in dated if one.kind is not Kind.MANUAL], start_s)
     return {*others[: retention.count], *(one.snapshot_id for one in kept)}
+
+
+def select_last_bases(bases: Sequence[Base], folders: Folders) -> set[str]:
+    """Return the snapshot that each cluster's last state needs. ``bases`` has the newest first.
+
+    That is not its newest one if a rebuild has lost some of that one's changes.
+    """
+    last: dict[str, str] = {}
+    for history in sorted(folders, key=lambda history: find_end_s(history, folders) or math.inf):
+        own = (base.snapshot_id for base in bases if base.is_part_of(history, folders))
+        if newest := next(filter(is_dated, own), ""):
+            last[find_root(history, folders)] = newest
+    return set(last.values())
+
+
+def select_window_bases(bases: Sequence[Base], folders: Folders, start_s: int) -> set[str]:
+    """Return the last snapshot before a window, for each history that may reach into it.
+
+    Names alone do not tell: a later one may have no place, or changes that a rebuild has lost.
+    """
+    before = [base for base in bases if 0 < read_second(base.snapshot_id) < start_s]
+    found = set()
+    for history in folders:
+        if not 0 < find_end_s(history, folders) < start_s:
+            found.update(
+                [one.snapshot_id for one in before if one.is_part_of(history, folders)][:1]
+            )
+    return found
+
+
+def select_needed(
+    bases: Sequence[Base], folders: Folders, retention: Retention, now_s: int
+) -> set[str]:
+    """Return the snapshots that stay because of their place in a history, whatever their age."""
+    needed = select_last_bases(bases, folders) if retention.keeps_other_clusters else set()
+    if retention.window_s:
+        own = [
+            one
+            for one in bases
+            if retention.keeps_other_clusters or one.cluster == bases[0].cluster
+        ]
+        needed |= select_window_bases(own, folders, now_s - retention.window_s)
+    return needed
 
 
 def list_expired_segments(bases: Sequence[Base], folders: Folders, present: str) -> list[str]:

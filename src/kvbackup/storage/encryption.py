@@ -97,10 +97,16 @@ def decrypt(pieces: Iterable[bytes], secret: str) -> Iterator[bytes]:
 
 def has_another_key(start: bytes, secret: str) -> bool:
     """Whether the header of a file says that this is not its secret."""
-    if len(start) < HEADER_BYTES or not start.startswith((MAGIC, MAGIC_MARKED)):
+    if not (salt := read_salt(start)):
         return False
-    _, check = _derive_shared(secret, start[len(MAGIC) : HEADER_BYTES - CHECK_BYTES])
+    _, check = _derive_shared(secret, salt)
     return not hmac.compare_digest(check, start[HEADER_BYTES - CHECK_BYTES : HEADER_BYTES])
+
+
+def read_salt(start: bytes) -> bytes:
+    """Return the salt in a file's header; empty if it has no header."""
+    has_header = len(start) >= HEADER_BYTES and start.startswith((MAGIC, MAGIC_MARKED))
+    return start[len(MAGIC) : HEADER_BYTES - CHECK_BYTES] if has_header else b""
 
 
 def measure(size_bytes: int) -> int:
@@ -115,7 +121,7 @@ def _derive(secret: str, salt: bytes) -> tuple[bytes, bytes]:
     return derived[:KEY_BYTES], derived[KEY_BYTES:]
 
 
-@lru_cache(maxsize=4)
+@lru_cache(maxsize=64)
 def _derive_shared(secret: str, salt: bytes) -> tuple[bytes, bytes]:
     return _derive(secret, salt)
 

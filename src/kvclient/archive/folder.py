@@ -150,13 +150,15 @@ class History:
         self._folder = folder
         self._problems: dict[Span, str] = {}
         self._headers: dict[Span, Header] = {}
-        known = dict(damaged)
-        for span in list_spans(folder):
-            self._look(span, known.get(name_segment(*span), ""))
-        if not self._headers and not self._problems:
-            raise ArchiveError(f"{folder} has no segments of changes")
-        self._demand_one_cluster()
+        self._scan(dict(damaged))
         self._chain = find_chain(self._headers, revision)
+
+    def _scan(self, damaged: dict[str, str]) -> None:
+        for span in list_spans(self._folder):
+            self._look(span, damaged.get(name_segment(*span), ""))
+        if not self._headers and not self._problems:
+            raise ArchiveError(f"{self._folder} has no segments of changes")
+        self._demand_one_cluster()
 
     def _path(self, span: Span) -> Path:
         return self._folder / name_segment(*span)

@@ -16,6 +16,7 @@ from raftkv.bbolt.reader import Database
 from raftkv.bbolt.writer import write_database
 from raftkv.snapshot import etcd_form as form
 from raftkv.snapshot.export import new_file
+from raftkv.snapshot.live_rows import keep_live
 from raftkv.snapshot.source import database_bytes
 
 UNKNOWN_TTL_S: Final = 60
@@ -30,6 +31,10 @@ class Continuation(Protocol):
     def leases(self) -> Mapping[int, int]:
         """Granted seconds of the leases that the changes name, 0 if unknown; known at their end."""
 
+    @property
+    def revision(self) -> int:
+        """The last one that is restored; known at their end."""
+
     def follow(self, revision: int, newest: Row, has_link: LinkCheck) -> Iterator[Row]:
         """The changes after a revision, whose last row is given, in order and without a gap.
 
@@ -41,6 +46,17 @@ def follow(database: Database, newest: Row, continuation: Continuation) -> Itera
     """The changes after a snapshot, whose last row is given."""
     revision = max(_read_revision(database), revision_of(newest))
     return continuation.follow(revision, newest, partial(_has_link, database, revision))
+
+
+def read_rows(database: Database, continuation: Continuation | None) -> Iterator[Row]:
+    """The rows of a snapshot's keys, and then those of the changes."""
+    newest: Row = (0, b"")
+    for key, value in database.rows(form.KEY):
+        number, data = form.import_row(key, value)
+        newest = int.from_bytes(number, "big"), data
+        yield newest
+    if continuation is not None:
+        yield from follow(database, newest, continuation)
 
 
 def _has_link(database: Database, revision: int, link: bytes) -> bool | None:
@@ -90,11 +106,18 @@ def _replay_keys(database: Database, continuation: Continuation) -> Iterator[tup
 
 
 def _replay(
-    database: Database, continuation: Continuation
+    database: Database, continuation: Continuation, scratch: Path | None
 ) -> Iterator[tuple[bytes, Iterable[tuple[bytes, bytes]]]]:
-    """Every bucket by name; ``key`` comes before ``lease``."""
-    for name in sorted({*database.bucket_names(), form.LEASE}):
-        if name == form.KEY:
+    """Every bucket by name; ``key`` comes before ``lease`` and ``meta``."""
+    for name in sorted({*database.bucket_names(), form.LEASE, form.META}):
+        if name == form.KEY and scratch:
+            live = keep_live(read_rows(database, continuation), scratch)
+            yield name, form.export_rows((number.to_bytes(8, "big"), row) for number, row in live)
+        elif name == form.META and scratch:
+            mark = form.encode_revision(continuation.revision)
+            marks = dict.fromkeys((form.SCHEDULED_COMPACTION, form.FINISHED_COMPACTION), mark)
+            yield name, sorted((dict(database.rows(name)) | marks).items())
+        elif name == form.KEY:
             yield name, _replay_keys(database, continuation)
         elif name == form.LEASE:
             yield name, merge_leases(database, continuation)
@@ -106,15 +129,19 @@ def _replay(
             yield name, database.rows(name)
 
 
-def write_replayed(path: Path, target: Path, continuation: Continuation) -> None:
+def write_replayed(
+    path: Path, target: Path, continuation: Continuation, *, compacts: bool = False
+) -> None:
     """Write a snapshot with later changes as a new one, with its hash behind it.
+
+    If it ``compacts``, only the last revision stays, and the space follows the live keys.
 
     Raises:
         DamagedDatabaseError: the snapshot is damaged; the target is of no use then.
         OSError: the disk is full, or the target exists.
     """
     with Database(path, database_bytes(path)) as database, new_file(target) as file:
-        write_database(file, _replay(database, continuation))
+        write_database(file, _replay(database, continuation, target.parent if compacts else None))
     digest = hashlib.sha256()
     with target.open("r+b") as file:
         for piece in iter(lambda: file.read(_READ_BYTES), b""):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final, Protocol
 
-from etcdwire.changes.rows import key_of, lease_of, revision_of
+from etcdwire.changes.rows import Row, key_of, lease_of, revision_of
 from etcdwire.data_classes import changeable
 from etcdwire.protobuf import DecodeError
 from raftkv.auth.v2_state import V2Auth, is_v2_row
@@ -18,7 +18,8 @@ from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
 from raftkv.lease.lessor import TTL_MAX_S
 from raftkv.snapshot import etcd_form as form
-from raftkv.snapshot.replay import Continuation, follow, merge_leases
+from raftkv.snapshot.live_rows import keep_live
+from raftkv.snapshot.replay import Continuation, merge_leases, read_rows
 from raftkv.snapshot.source import database_bytes
 from raftkv.store.mvcc import REVISION_END
 
@@ -54,6 +55,7 @@ def import_file(
     bump_revision: int = 0,
     continuation: Continuation | None = None,
     tell: Callable[[int], None] = lambda _: None,
+    scratch: Path | None = None,
 ) -> Restored:
     """Fill an empty backend from a snapshot file; not yet committed.
 
@@ -66,6 +68,7 @@ def import_file(
             instead of missing something silently.
         continuation: changes after the snapshot, to be restored as well.
         tell: hears now and then how many rows are done.
+        scratch: where to compact the changes, if a bump discards their history anyway.
 
     Raises:
         DamagedDatabaseError: no snapshot, a damaged one, or one that cannot be raised by so much;
@@ -78,7 +81,10 @@ def import_file(
             if form.KEY not in database.bucket_names():
                 raise DamagedDatabaseError(f"{path}: no bucket 'key': not a snapshot of etcd")
             leased: dict[bytes, int] = {}
-            rows = _rows(database, found, continuation, leased)
+            history = read_rows(database, continuation)
+            if scratch and continuation and bump_revision:
+                history = keep_live(history, scratch)
+            rows = _rows(history, found, leased)
             while some := _take_slice(rows):
                 environment.append_rows(Table.ROWS, some)
                 tell(found.rows_count)
@@ -94,12 +100,7 @@ def import_file(
             own = dict(database.rows(form.OWN))
     except form.ForeignRowError as error:
         raise DamagedDatabaseError(f"{path}: {error}") from None
-    if own:
-        version = form.decode_number(own.get(form.OWN_FORMAT, b""), "the format of the v2 part")
-        if version > form.OWN_FORMAT_VERSION:
-            raise DamagedDatabaseError(f"{path}: written by a newer version (format {version})")
-        revision = form.decode_number(own.get(form.OWN_REVISION, b""), "the revision")
-        found.revision = max(found.revision, revision)
+    found.revision = max(found.revision, _read_own_revision(path, own))
     v2_index = form.decode_number(own.get(form.OWN_V2_INDEX, bytes(8)), "the v2 index")
     if bump_revision:
         _check_bump(path, found.revision, bump_revision)
@@ -114,6 +115,15 @@ def import_file(
         ]
     )
     return found
+
+
+def _read_own_revision(path: Path, own: dict[bytes, bytes]) -> int:
+    if not own:
+        return 0
+    version = form.decode_number(own.get(form.OWN_FORMAT, b""), "the format of the v2 part")
+    if version > form.OWN_FORMAT_VERSION:
+        raise DamagedDatabaseError(f"{path}: written by a newer version (format {version})")
+    return form.decode_number(own.get(form.OWN_REVISION, b""), "the revision")
 
 
 def _check_bump(path: Path, revision: int, bump: int) -> None:
@@ -145,28 +155,17 @@ def _write_sliced(environment: RowWriter, rows: Iterator[RowWrite]) -> None:
 
 
 def _rows(
-    database: Database,
-    found: Restored,
-    continuation: Continuation | None,
-    leased: dict[bytes, int],
+    history: Iterable[Row], found: Restored, leased: dict[bytes, int]
 ) -> Iterator[tuple[bytes, bytes]]:
     """All rows of the v3 key space in order, as our backend has them.
 
     ``leased`` gets the lease of each key that has one at the end.
     """
-    row_id = row = b""
-    for key, value in database.rows(form.KEY):
-        row_id, row = form.import_row(key, value)
+    number, row = 0, b""
+    for number, row in history:
         found.rows_count += 1
         _note_lease(leased, row)
-        yield row_id, row
-    number = int.from_bytes(row_id, "big")
-    if continuation:
-        changes = follow(database, (number, row), continuation)
-        for number, change in changes:
-            found.rows_count += 1
-            _note_lease(leased, change)
-            yield number.to_bytes(8, "big"), change
+        yield number.to_bytes(8, "big"), row
     if number:
         found.revision = revision_of((number, row))
 

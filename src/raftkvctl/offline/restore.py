@@ -16,6 +16,7 @@ from crc32c import crc32c
 
 from etcdwire.changes.rows import Row, key_of
 from etcdwire.data_classes import frozen
+from kvbackup.errors import BackupError
 from kvbackup.storage.folder import write_whole
 from kvbackup.storage.interface import read_pieces
 from kvclient.archive import ArchiveError
@@ -33,7 +34,7 @@ from raftkv.replica.codecs.replica_state import founding_state
 from raftkv.replica.effects import Persist
 from raftkv.replica.members.membership import bootstrap_hard_state
 from raftkv.snapshot import etcd_form
-from raftkv.snapshot.replay import follow, write_replayed
+from raftkv.snapshot.replay import Continuation, follow, write_replayed
 from raftkv.snapshot.restore import RowWriter, import_file
 from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkv.values import ClusterId, Member, MemberId
@@ -42,7 +43,6 @@ from raftkvctl.offline.static_cluster import parse_static_cluster
 from raftkvctl.offline.whole_files import making
 from raftkvctl.offline.whole_members import NewMember, demand_free, making_member
 from raftkvctl.options import UsageError
-from raftkvctl.past.archived import Continuation
 from raftkvctl.progress import Progress, with_progress
 
 COMMIT_BYTES: Final = 32 << 20
@@ -163,10 +163,12 @@ def restore(
             _checking(path, skip_hash_check=skip_hash_check) as demand_unchanged,
             making_member(target.data_dir, target.log_dir) as new,
         ):
-            _write(fill, new, cluster_id, member_id, members)
+            _write(partial(fill, scratch=new.directory), new, cluster_id, member_id, members)
             if skip_hash_check:
                 _warn_of_omitted_v2(path)
             demand_unchanged()
+    except BackupError:
+        raise  # a failed download is no mistake of usage
     except (DamagedDatabaseError, StorageError, ArchiveError) as error:
         raise UsageError(str(error)) from None
 
@@ -208,6 +210,8 @@ def demand_end(path: Path, continuation: Continuation, *, reads_all: bool) -> No
                 raw, row = etcd_form.import_row(*last)
                 newest = int.from_bytes(raw, "big"), row
             deque(islice(follow(database, newest, continuation), None if reads_all else 1), 0)
+    except BackupError:
+        raise  # a failed download is no mistake of usage
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
 
@@ -229,7 +233,9 @@ def verify(path: Path, continuation: Continuation | None) -> int:
     return inspect(path).revision
 
 
-def replay(path: Path, target: Path, continuation: Continuation | None) -> None:
+def replay(
+    path: Path, target: Path, continuation: Continuation | None, *, compacts: bool = False
+) -> None:
     """Write a snapshot with any later changes as a new snapshot, for the tools of any engine.
 
     Raises:
@@ -244,9 +250,11 @@ def replay(path: Path, target: Path, continuation: Continuation | None) -> None:
             if continuation is None:
                 _copy_privately(path, partial_file)
             else:
-                write_replayed(path, partial_file, continuation)
+                write_replayed(path, partial_file, continuation, compacts=compacts)
             demand_unchanged()
             demand_new(target)  # another command may have made it meanwhile
+    except BackupError:
+        raise  # a failed download is no mistake of usage
     except (DamagedDatabaseError, ArchiveError, etcd_form.ForeignRowError) as error:
         raise UsageError(str(error)) from None
 

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 from etcdwire import messages as m
 from kvclient import Client, KvClientError
@@ -17,8 +17,11 @@ from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.offline.whole_files import making
 from raftkvctl.options import Options, UsageError, connect
 from raftkvctl.past import archived
-from raftkvctl.past.backup_flags import add_key_flags, parse_source
+from raftkvctl.past.backup_flags import add_key_flags, parse_source, warn_of_unused_key
 from raftkvctl.progress import Progress
+
+if TYPE_CHECKING:
+    from raftkv.snapshot.replay import Continuation
 
 EXIT_INTERRUPTED = 5
 
@@ -85,6 +88,10 @@ def _add_save_flags(command: argparse.ArgumentParser) -> None:
         "--recovery-window", default=None, metavar="30d",
         help="also keep the snapshots and changes needed to restore to any time within this "
         "period",
+    )  # fmt: skip
+    add(
+        "--prune-other-clusters", action="store_true", default=None,
+        help="let the last snapshot and changes of other clusters in the repository expire too",
     )  # fmt: skip
 
 
@@ -186,9 +193,10 @@ def _snapshot_save(options: Options, arguments: argparse.Namespace) -> int:
         from raftkvctl.past import repository_commands  # noqa: PLC0415 - takes a while
 
         return repository_commands.save(options, arguments)
-    for flag in ("encryption-key-file", "keep", "recovery-window"):
+    for flag in ("encryption-key-file", "keep", "recovery-window", "prune-other-clusters"):
         if getattr(arguments, flag.replace("-", "_")) is not None:
             raise UsageError(f"--{flag} is for a repository: name s3://… or file://…")
+    warn_of_unused_key(arguments.file)
     if str(arguments.file) == "-":
         return _snapshot_to_pipe(options)
     if arguments.file.exists() and (
@@ -311,8 +319,9 @@ def _snapshot_list(options: Options, arguments: argparse.Namespace) -> int:
 @contextmanager
 def _open_source(
     arguments: argparse.Namespace, near: Path | None = None
-) -> Iterator[tuple[Path, archived.Continuation | None]]:
+) -> Iterator[tuple[Path, Continuation | None]]:
     """Give the database that a command names, and the changes after it. ``near`` has room for copies."""
+    from kvbackup.errors import BeyondEndError  # noqa: PLC0415
     from kvbackup.repository.planning import Point  # noqa: PLC0415 - takes a while
     from kvbackup.snapshot_files import is_packed_file  # noqa: PLC0415
     from raftkvctl.past.repositories import demand_file, open_backup  # noqa: PLC0415
@@ -324,8 +333,11 @@ def _open_source(
         if arguments.to_revision < 0:
             raise UsageError(f"--to-revision={arguments.to_revision} is negative")
         point = Point(archived.read_time(arguments.to_time), arguments.to_revision)
-        with open_backup(source, point, arguments, near) as backup:
-            yield backup.database, backup.continuation
+        try:
+            with open_backup(source, point, arguments, near) as backup:
+                yield backup.database, backup.continuation
+        except BeyondEndError as error:
+            raise UsageError(str(error)) from None
         return
     demand_file(source)
     continuation = archived.read_flags(arguments)

@@ -19,7 +19,7 @@ from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.keys.running import Interrupted, raise_signals, stop_on_signals
 from raftkvctl.options import Options, UsageError, connect, parse_duration_s
 from raftkvctl.past.archived import Continuation
-from raftkvctl.past.backup_flags import add_key_flags, parse_source
+from raftkvctl.past.backup_flags import add_key_flags, parse_source, warn_of_unused_key
 
 
 def add_commands(
@@ -80,6 +80,7 @@ def _archive(options: Options, arguments: argparse.Namespace) -> int:
         from raftkvctl.past import repository_commands  # noqa: PLC0415 - takes a while
 
         return repository_commands.archive(options, arguments, age_s, metrics.write)
+    warn_of_unused_key(folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     raise_signals()
     with connect(options) as client:

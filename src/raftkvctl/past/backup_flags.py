@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import os
+import sys
 from pathlib import Path
 
 
@@ -24,6 +26,22 @@ def add_key_flags(command: argparse.ArgumentParser, *, writes: bool = False) -> 
             help="write to the repository even if its newest backup uses a different encryption "
             "key",
         )  # fmt: skip
+    else:
+        command.add_argument(
+            "--old-key-file", action="append", default=None, metavar="FILE",
+            help="file with an earlier encryption key of the repository; repeat it for each key",
+        )  # fmt: skip
+
+
+def warn_of_unused_key(target: Path) -> None:
+    """Say that a backup outside a repository is plain text, if the environment names a key."""
+    if os.environ.get("ETCDCTL_ENCRYPTION_KEY_FILE"):
+        name = "standard output" if str(target) == "-" else target
+        print(
+            f"Warning: {name} is not encrypted. ETCDCTL_ENCRYPTION_KEY_FILE applies only to a "
+            "repository: name s3://… or file://…",
+            file=sys.stderr,
+        )
 
 
 def add_backup_flags(command: argparse.ArgumentParser) -> None:

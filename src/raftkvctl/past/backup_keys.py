@@ -20,7 +20,7 @@ from kvbackup.revert.live_history import is_within
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
 from raftkv.snapshot import etcd_form
-from raftkv.snapshot.replay import follow
+from raftkv.snapshot.replay import read_rows
 from raftkv.snapshot.source import check_hash, database_bytes, is_bare
 from raftkvctl.options import UsageError
 from raftkvctl.past.archived import read_time
@@ -58,7 +58,11 @@ class BackupPast:
                 raise BackupError(f"{backup.name} has no revision before {compacted}")
             noted = etcd_form.main_of(own.get(etcd_form.OWN_REVISION, b""))
             self.revision = max(1, compacted, noted)
-            self._apply(with_progress(_read_rows(database, backup), "rows read"), revision, span)
+            self._apply(
+                with_progress(read_rows(database, backup.continuation), "rows read"),
+                revision,
+                span,
+            )
         if revision > self.revision:
             raise BackupError(f"{backup.name} ends at revision {self.revision}")
         self.revision = revision or self.revision
@@ -90,16 +94,6 @@ class BackupPast:
             for key in keys
             for (data,) in self._table.execute(query, (key,))
         }
-
-
-def _read_rows(database: Database, backup: Backup) -> Iterator[Row]:
-    newest: Row = (0, b"")
-    for stored in database.rows(etcd_form.KEY):
-        number, data = etcd_form.import_row(*stored)
-        newest = int.from_bytes(number, "big"), data
-        yield newest
-    if backup.continuation is not None:
-        yield from follow(database, newest, backup.continuation)
 
 
 @contextmanager

@@ -6,8 +6,8 @@ import argparse
 import os
 import sys
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,17 +16,19 @@ from kvbackup import snapshot_files
 from kvbackup.errors import BackupError, Terms
 from kvbackup.progress import Meter
 from kvbackup.repository import layout
-from kvbackup.repository.planning import Point
-from kvbackup.repository.repository import Repository, find_repository, list_repositories
+from kvbackup.repository.latest import describe_omitted, list_doubts
+from kvbackup.repository.ownership import find_repository, list_repositories
+from kvbackup.repository.planning import Point, needs_changes
+from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
 from kvbackup.repository.retention import Retention
 from kvbackup.storage.encrypted import KEY_LENGTH_MIN
 from kvbackup.storage.folder import FolderStorage
 from kvbackup.storage.urls import Location, open_url
 from kvclient.archive import ArchiveError
+from kvclient.archive.stream import Part, StreamedChanges
 from raftkvctl.keys.running import raise_signals
 from raftkvctl.options import UsageError
-from raftkvctl.past.archived import Continuation
 
 CATALOGUED: Final = Retention(1000)
 """The most that the charm keeps. A repository does not record its retention."""
@@ -49,7 +51,7 @@ class Backup(NamedTuple):
     """A database on this machine, and the changes that lead from it to the wanted state."""
 
     database: Path
-    continuation: Continuation | None
+    continuation: StreamedChanges | None
     scratch: Path
     name: str
     """Of the snapshot, for messages."""
@@ -64,12 +66,25 @@ def read_key(arguments: argparse.Namespace) -> str:
     path = arguments.encryption_key_file
     if path is None and not (path := os.environ.get("ETCDCTL_ENCRYPTION_KEY_FILE")):
         return ""
+    return _read_key_file(path, "--encryption-key-file")
+
+
+def read_keys(arguments: argparse.Namespace) -> list[str]:
+    """Return all keys to read with. An editor may have added a byte order mark to a file."""
+    old = (_read_key_file(path, "--old-key-file") for path in arguments.old_key_file or ())
+    keys = [read_key(arguments), *old]
+    return list(dict.fromkeys([*keys, *(key.removeprefix("\ufeff").strip() for key in keys)]))
+
+
+def _read_key_file(path: str, flag: str) -> str:
     try:
         key = Path(path).read_bytes().decode().strip()
     except OSError as error:  # not with the name: somebody may have typed the key itself
-        raise UsageError(f"--encryption-key-file must name a file: {error.strerror}") from None
+        raise UsageError(f"{flag} must name a file: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise UsageError(f"{path} is not text: make a key with openssl rand -hex 32") from None
+        raise UsageError(
+            f"{path} is not text in UTF-8: save it so, or make a key with openssl rand -hex 32"
+        ) from None
     if len(key) < KEY_LENGTH_MIN:
         raise UsageError(
             f"the key in {path} has {len(key)} characters: the least is {KEY_LENGTH_MIN}"
@@ -88,9 +103,15 @@ def locate(url: str) -> Location:
     return open_url(url, os.environ, TERMS)
 
 
-def open_folder(location: Location, folder: str, key: str) -> Repository:
-    terms = replace(TERMS, snapshot=location.root + "{}")
-    return Repository(location.storage, folder, key, terms, Meter(say))
+def open_folder(location: Location, folder: str, keys: Sequence[str]) -> Repository:
+    """Return a repository to read."""
+    add_key = f"{TERMS.set_key}, or add it with --old-key-file"
+    terms = replace(_choose_terms(location), add_key=add_key)
+    return Repository(location.storage, folder, "", terms, Meter(say), keys)
+
+
+def _choose_terms(location: Location) -> Terms:
+    return replace(TERMS, snapshot=location.root + "{}")
 
 
 def open_for_writing(url: str, arguments: argparse.Namespace) -> tuple[Repository, str]:
@@ -98,15 +119,17 @@ def open_for_writing(url: str, arguments: argparse.Namespace) -> tuple[Repositor
     key, location = read_key(arguments), locate(url)
     if not location.name or layout.is_snapshot(location.name):
         raise UsageError(f"{url} must name a folder for this cluster, such as {location.root}etcd")
-    repository = open_folder(location, location.name, key)
+    repository = Repository(
+        location.storage, location.name, key, _choose_terms(location), Meter(say)
+    )
     if not arguments.new_key and (locked := repository.find_other_key()):
         raise BackupError(f"{locked}. To change the key, add --new-key")
     return repository, location.root
 
 
-def list_folders(location: Location) -> list[str]:
+def list_folders(location: Location, *, nested: bool = False) -> list[str]:
     """Return the repositories at or below a location."""
-    folders = list_repositories(location.storage, location.name)
+    folders = list_repositories(location.storage, location.name, nested=nested)
     if not folders:
         raise BackupError(f"there is no snapshot in {location.root}{location.name}")
     return folders
@@ -120,18 +143,21 @@ def open_backup(
 
     A repository gives its latest state unless the point names another one.
     """
-    key = read_key(arguments)
+    keys = read_keys(arguments)
     parent = next(path for path in (near, *near.parents) if path.is_dir()) if near else None
     raise_signals()  # so that the folder is deleted: it has all values
-    with tempfile.TemporaryDirectory(prefix=".raftkvctl-", dir=parent) as directory:
+    with (
+        tempfile.TemporaryDirectory(prefix=".raftkvctl-", dir=parent) as directory,
+        ExitStack() as stack,
+    ):
         scratch = Path(directory)
-        packed, changes = scratch / "packed", scratch / "changes"
+        packed = scratch / "packed"
         if isinstance(source, str):
-            name, revision = _download(locate(source), point, key, packed, changes)
+            name, parts = _download(locate(source), point, keys, packed)
         else:
-            name, revision = str(source), 0
-            packed = _decrypt(source, key, packed)
-        continuation = Continuation(changes, revision, 0) if revision else None
+            name, parts = str(source), None
+            packed = _decrypt(source, keys, packed)
+        continuation = StreamedChanges(stack.enter_context(closing(parts))) if parts else None
         database = scratch / snapshot_files.DATABASE
         try:
             content = snapshot_files.unpack(packed, scratch, meter=Meter(say))
@@ -141,13 +167,12 @@ def open_backup(
                 say(f"Warning: {name} has the v2 keys of an etcd, which only the charm restores")
             yield Backup(content.database, continuation, scratch, name)
         except (UsageError, ArchiveError) as error:
-            text = str(error).replace(f"{changes}/", "").replace(str(changes), "the archive")
+            text = str(error)
             for path in (database, scratch / "packed"):
                 text = text.replace(str(path), name)
             error.args = (text,)
             raise
-        history = continuation.history if continuation else None
-        if history and history.is_unchecked and history.revision > 1:  # else it has no keys
+        if continuation and continuation.is_unchecked:
             say(
                 f"Warning: {name} shares no revision with the archived changes, so they could "
                 "not be compared. That matters only if the cluster was restored or rebuilt between "
@@ -155,19 +180,19 @@ def open_backup(
             )
 
 
-def _decrypt(source: Path, key: str, target: Path) -> Path:
+def _decrypt(source: Path, keys: Sequence[str], target: Path) -> Path:
     """Return a snapshot file, or a decrypted copy."""
     if not snapshot_files.is_encrypted_file(source):
         return source
-    repository = Repository(FolderStorage(Path()), "", key, TERMS, Meter(say))
+    repository = Repository(FolderStorage(Path()), "", "", TERMS, Meter(say), keys)
     Restorer(repository).fetch_snapshot(str(source), target)
     return target
 
 
 def _download(
-    location: Location, point: Point, key: str, packed: Path, changes: Path
-) -> tuple[str, int]:
-    """Return the URL of the chosen snapshot, and the revision to replay to; 0 for no changes."""
+    location: Location, point: Point, keys: Sequence[str], packed: Path
+) -> tuple[str, Generator[Part, None, None] | None]:
+    """Download the snapshot for a point. Return its URL, and the changes after it if any are needed."""
     if layout.is_snapshot(location.name):
         folder = find_repository(location.storage, location.name)
         point = replace(point, snapshot_id=location.name)
@@ -176,12 +201,21 @@ def _download(
         if others:
             urls = ", ".join(location.root + one for one in folders)
             raise UsageError(f"there are several repositories: name one of {urls}")
-    restorer = Restorer(open_folder(location, folder, key))
+    repository = open_folder(location, folder, keys)
+    restorer = Restorer(repository)
     if alone := restorer.find_snapshot_at(point, CATALOGUED):
         restorer.fetch_snapshot(alone, packed)
-        return location.root + alone, 0
+        if not point.revision and (
+            omitted := describe_omitted(repository, alone, location.root + folder)
+        ):
+            say(f"Warning: {omitted}")
+        return location.root + alone, None
     chosen = restorer.choose(point, CATALOGUED)
-    say(f"Reading {location.root}{chosen.base.snapshot_id}")
+    url = location.root + chosen.base.snapshot_id
+    say(f"Reading {url}")
+    for doubt in list_doubts(repository, chosen, CATALOGUED) if point == Point() else ():
+        say(f"Warning: {doubt}")
     restorer.fetch_snapshot(chosen.base.snapshot_id, packed)
-    changes.mkdir()
-    return location.root + chosen.base.snapshot_id, restorer.fetch_until(chosen, point, changes)
+    return url, restorer.stream(chosen, point, packed.parent) if needs_changes(
+        chosen, point
+    ) else None

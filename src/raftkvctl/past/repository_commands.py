@@ -31,10 +31,10 @@ def list_snapshots(options: Options, arguments: argparse.Namespace) -> int:
     """Print the snapshots and the restorable ranges of each repository at or below a URL."""
     if options.output not in ("simple", "json"):
         printing.refuse(options.output)
-    key, location = repositories.read_key(arguments), repositories.locate(arguments.url)
+    keys, location = repositories.read_keys(arguments), repositories.locate(arguments.url)
     documents = []
-    for folder in repositories.list_folders(location):
-        repository = repositories.open_folder(location, folder, key)
+    for folder in repositories.list_folders(location, nested=True):
+        repository = repositories.open_folder(location, folder, keys)
         entries, ranges = repository.list_snapshots(), describe_ranges(repository, CATALOGUED)
         snapshots = [
             {"url": location.root + one.name, "size": one.size_bytes, "time": one.modified_at}
@@ -61,7 +61,7 @@ def save(options: Options, arguments: argparse.Namespace) -> int:
     repository, root = repositories.open_for_writing(arguments.file, arguments)
     raise_signals()
     with connect(options) as client, tempfile.TemporaryDirectory(prefix="raftkvctl-") as scratch:
-        snapshot_id, has_place = save_snapshot(client, repository, Path(scratch), retention)
+        snapshot_id, has_place = save_snapshot(client, repository, Path(scratch), retention, say)
     if not has_place:
         say("Warning: the member has no quorum, so archived changes do not continue this snapshot")
     print(f"Snapshot saved at {root}{snapshot_id}")
@@ -70,6 +70,8 @@ def save(options: Options, arguments: argparse.Namespace) -> int:
 
 def _read_retention(arguments: argparse.Namespace) -> Retention | None:
     if arguments.keep is None and arguments.recovery_window is None:
+        if arguments.prune_other_clusters:
+            raise UsageError("--prune-other-clusters needs --keep or --recovery-window")
         return None
     if arguments.keep is not None and arguments.keep < 1:
         raise UsageError(f"--keep={arguments.keep} is too small: the least is 1")
@@ -78,7 +80,8 @@ def _read_retention(arguments: argparse.Namespace) -> Retention | None:
             "--recovery-window is empty: give it a value such as 30d, or leave it out"
         )
     try:
-        return Retention(arguments.keep or 1, parse_window(arguments.recovery_window or ""))
+        window_s = parse_window(arguments.recovery_window or "")
+        return Retention(arguments.keep or 1, window_s, not arguments.prune_other_clusters)
     except ValueError as error:
         raise UsageError(f"--recovery-window: {error}") from None
 
@@ -156,6 +159,8 @@ class _Supervisor:
                 say(
                     "These changes need a new snapshot: run raftkvctl snapshot save with the same URL"
                 )
+            elif report.outweighed_s:
+                say("The changes outweigh their snapshot: save a new one to keep restores fast")
             self._has_asked = bool(report.requested_s)
 
         archiver = Archiver(wanted, self._repository, self._home, self._connect, show, wake)

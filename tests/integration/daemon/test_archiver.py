@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import threading
 import time
@@ -16,7 +17,7 @@ from etcdwire.hot import encode_key_value
 from etcdwire.messages import KeyValue
 from etcdwire.protobuf import decode
 from kvbackup.archiver import uploading as archiver
-from kvbackup.archiver.report import REPORT, read_report
+from kvbackup.archiver.report import REPORT, read_report, read_uploaded
 from kvbackup.archiver.uploading import Archiver, ArchiverOptions
 from kvbackup.errors import BackupError
 from kvbackup.repository.histories import make_branch, name_history
@@ -258,7 +259,7 @@ def test_a_segment_that_went_from_the_bucket_asks_for_a_snapshot(
 
 
 def test_a_problem_with_outdated_changes_stays_reported(cluster: Cluster, tmp_path: Path) -> None:
-    """The status waits for two minutes without a break. Meanwhile nobody looks for a snapshot."""
+    """The status waits for two minutes without a break."""
     said: list[str] = []
 
     class LockedStore(FakeStore):
@@ -269,6 +270,7 @@ def test_a_problem_with_outdated_changes_stays_reported(cluster: Cluster, tmp_pa
     with Unit(cluster, tmp_path, LockedStore()).run():
         wait_for(lambda: len(said) > 2, 10, "it has tried again")
     assert said[1:3] == ["access is denied"] * 2
+    assert read_report(tmp_path).lacks_snapshot, "it still looks for a snapshot"
 
 
 def test_a_problem_with_a_change_stays_reported_while_it_is_tried_again(
@@ -681,3 +683,28 @@ def test_changes_keep_the_key_that_they_were_archived_with(
     (found,) = old.archive.list_restorable()
     Restorer(old.archive).fetch(found, tmp_path / "fetched", revision=revision + 1)
     assert History(tmp_path / "fetched", revision).last_revision == revision + 1
+
+
+def test_it_asks_for_a_snapshot_when_changes_outweigh_theirs_or_are_lost(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver, "OUTWEIGHING_BYTES_MIN", 5000)
+    store = FakeStore()
+    unit = Unit(cluster, tmp_path, store)
+    with cluster.client() as client:
+        cluster_id = read_cluster_id(client)
+        note_snapshot(store, cluster_id, client.put("k", "0"))
+        with unit.run():
+            wait_for(has_revision(unit.archive, cluster_id, client.put("k", "1")), 10, "it runs")
+            assert not read_report(tmp_path).outweighed_s
+            client.put("k", os.urandom(20_000))
+            wait_for(lambda: read_report(tmp_path).outweighed_s, 10, "it has weighed them")
+            assert not read_report(tmp_path).requested_s
+        monkeypatch.setattr(archiver, "CARE_S", 0.1)
+        with unit.run():
+            last = client.put("k", "2")
+            wait_for(lambda: read_uploaded(tmp_path, f"{cluster_id:x}") == last, 10, "it runs")
+            store.delete(
+                [name for name in list(store.objects) if name.endswith(f"0{last}.changes")]
+            )
+            wait_for(lambda: unit.lacks_snapshot, 10, "it misses the newest segment")

@@ -3,6 +3,8 @@
 import argparse
 import json
 import os
+import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -30,6 +32,7 @@ from tests.kit.servers import SOURCES, Cluster
 from tests.kit.waiting import wait_for
 
 KEY = "a key of 16 or more"
+BUMP = ("--bump-revision=1000", "--mark-compacted")
 NUMBERS = count()
 RELEASED_CHARM = """
 import os, sys, threading
@@ -66,6 +69,23 @@ threading.Thread(target=archiver.run).start()
 sys.stdin.read()
 archiver.stop()
 """
+EARLY_CHARM = """
+import os, sys
+from pathlib import Path
+from etcd_charm.cluster import buckets
+from etcd_charm.workload import host, object_store, snapshots
+from kvclient import Client
+
+host.change_owner = lambda *_: None
+url, folder, key = sys.argv[1:]
+names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL")
+store = object_store.ObjectStore(buckets.Bucket("backups", *map(os.environ.get, names)))
+with Client([url]) as client:
+    revision = client.put("by/release", "before the snapshot")
+    packed = snapshots.pack_snapshot(client.snapshot, Path.home(), None)
+    place = f"{client.status().cluster_id:x}/{revision}/{revision}"
+print(store.put(packed.path, f"{folder}/scheduled", key, *[place] * hasattr(buckets, "format_place")))
+"""
 
 
 @pytest.fixture(
@@ -98,6 +118,7 @@ class Operator:
         (home / "key").write_text(f"{KEY}\n")
         self.environment = {
             **store[1],
+            "AWS_EC2_METADATA_DISABLED": "true",
             "HOME": str(home),
             "TMPDIR": str(home),
             "PYTHONPATH": SOURCES,
@@ -120,6 +141,13 @@ class Operator:
         assert process.returncode == 0, errors
         return output
 
+    def hear(self, *words, **variables):
+        """Return what a successful command says on standard error."""
+        process = self.start(*words, **variables)
+        _, errors = process.communicate(timeout=120)
+        assert process.returncode == 0, errors
+        return errors
+
     def fail(self, *words, **variables):
         """Return the error of a command that must leave no file behind."""
         before = set(self.home.rglob("*"))
@@ -131,10 +159,10 @@ class Operator:
         return errors
 
     @contextmanager
-    def archiving(self):
+    def archiving(self, *flags):
         metrics = self.home / "archive.prom"
         metrics.unlink(missing_ok=True)
-        process = self.start("archive", self.url, "--age=1s", "--metrics-file", metrics)
+        process = self.start("archive", self.url, "--age=1s", "--metrics-file", metrics, *flags)
         try:
             wait_for(metrics.exists, 60, "the archiver follows")
             yield
@@ -213,7 +241,7 @@ def test_an_encrypted_repository_restores_any_time_with_the_key_alone(operator):
     (listed,) = json.loads(operator.run("snapshot", "list", operator.top, "-w", "json"))
     assert (listed["repository"], listed["snapshots"][0]["url"]) == (operator.url, saved)
     assert listed["restorable"][0].endswith(f"(revision {last})")
-    assert operator.restore(operator.top) == operator.digest(last)
+    assert operator.restore(operator.top, *BUMP) == operator.digest(last)
     assert operator.restore(operator.url, "--to-time", when) == operator.digest(good)
     assert operator.run("snapshot", "verify", saved) == f"Revision {first} can be restored\n"
 
@@ -305,6 +333,75 @@ def test_a_cluster_that_began_again_gets_a_history_of_its_own(operator):
     assert operator.restore(operator.url) == operator.digest(last)
 
 
+def test_a_plain_file_warns_that_the_key_is_not_used(operator):
+    assert "x.db is not encrypted" in operator.hear("snapshot", "save", "x.db")
+    assert "Warning" not in operator.hear(
+        "snapshot", "save", "y.db", ETCDCTL_ENCRYPTION_KEY_FILE=""
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["staging", "scheduled"])
+def test_a_nested_repository_changes_nothing(operator, name):
+    digests = {}
+    with operator.cluster.client() as client:
+        for url, flags in ((operator.url, ["--keep=1"]), (f"{operator.url}/{name}", [])):
+            digests[url] = operator.digest(client.put("whose", url))
+            operator.run("snapshot", "save", url, *flags)
+    assert {url: operator.restore(url) for url in digests} == digests
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_same_id", [False, True])
+def test_an_empty_cluster_does_not_prune_the_last_state_of_another(
+    operator, has_same_id, tmp_path
+):
+    save = ("snapshot", "save", operator.url, "--keep=2")
+    with operator.archiving():
+        expired, kept = (operator.run(*save).split()[-1] for _ in range(2))
+        last = operator.archive("a", "precious")
+    wanted = operator.digest(last)
+    operator.cluster.kill()
+    shutil.rmtree(operator.cluster.directory / operator.cluster.members[0].name)
+    operator.cluster.start_members()
+    with Cluster("raftkv", tmp_path) as other:
+        operator.environment["ETCDCTL_ENDPOINTS"] = (
+            operator.cluster if has_same_id else other
+        ).endpoints[0]
+        assert re.findall("Deleted (.*)", operator.hear(*save) + operator.hear(*save)) == [expired]
+        assert f"{kept} --to-revision={last}" in operator.hear("snapshot", "verify", operator.url)
+        assert f"up to revision {last}" in operator.hear("snapshot", "verify", kept)
+        assert operator.restore(kept, f"--to-revision={last}") == wanted
+        assert f"Deleted {kept}" in operator.hear(*save, "--prune-other-clusters")
+    assert not operator.list_segments()
+
+
+@pytest.mark.long
+def test_the_changes_just_after_a_rotation_need_both_keys(operator):
+    operator.run("snapshot", "save", operator.url)
+    (operator.home / "old").write_text(f"\ufeff{KEY}\r\n")
+    (operator.home / "key").write_text(KEY * 2)
+    with operator.archiving("--new-key"):
+        last = operator.archive("a", "after the rotation")
+    assert "--old-key-file" in operator.fail("snapshot", "verify", operator.url)
+    assert operator.restore(operator.url, "--old-key-file=old") == operator.digest(last)
+
+
+@pytest.mark.long
+def test_a_repository_of_release_0_3_restores_and_continues(operator, tmp_path):
+    if not unpack_release("50802e05", tmp_path, "src"):
+        pytest.skip("needs commit 50802e05: use a full clone")
+    released = str(tmp_path / "src")
+    for writer, reader in ((released, SOURCES), (SOURCES, released)):
+        operator.environment["PYTHONPATH"] = writer
+        with operator.archiving():
+            operator.run("snapshot", "save", operator.url, "--keep=1")
+            last = operator.archive("by", writer)
+        operator.environment["PYTHONPATH"] = reader
+        assert operator.restore(operator.url, *BUMP) == operator.digest(last)
+        assert len(operator.repository.list_snapshots()) == 1
+
+
 def test_get_answers_from_a_snapshot_as_the_member_did(tmp_path, monkeypatch):
     monkeypatch.setattr(repositories, "raise_signals", lambda: None)
     parser = argparse.ArgumentParser()
@@ -376,3 +473,27 @@ def test_the_plain_folder_of_a_release_restores_and_continues(release, tmp_path_
                 wait_for(lambda name=name: any(home.glob(name)), 30, "the write is archived")
                 process.terminate()
             assert operator.restore("old.db", "--changes", "changes") == operator.digest(last)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", ["c1ab5204", "47ef7f05"])
+def test_the_snapshots_of_the_first_buckets_restore_and_continue(operator, commit, tmp_path):
+    if not operator.url.startswith("s3:"):
+        pytest.skip("the charm writes only to S3")
+    if not unpack_release(commit, tmp_path, "src"):
+        pytest.skip(f"needs commit {commit}: use a full clone")
+    command = [
+        sys.executable,
+        "-c",
+        EARLY_CHARM,
+        *operator.cluster.endpoints,
+        operator.folder,
+        KEY,
+    ]
+    environment = operator.environment | {"PYTHONPATH": str(tmp_path / "src")}
+    theirs = subprocess.check_output(command, env=environment, text=True).strip()
+    assert operator.restore(f"s3://backups/{theirs}") == operator.digest(0)
+    with operator.archiving():
+        assert theirs in operator.hear("snapshot", "save", operator.url, "--keep=1")
+        last = operator.archive("by/us", "later")
+    assert operator.restore(operator.url) == operator.digest(last)

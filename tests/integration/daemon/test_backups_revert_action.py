@@ -109,7 +109,7 @@ def test_revert_reads_the_bucket_and_compares_values_there(bench, cluster, tmp_p
         revision = client.put("app/a", "new")
         client.compact(client.put("other", "new"))
         results = act(b, state, "revert", prefix="app/", revision=revision, apply=True)
-        assert (results["source"], b.engine.replayed[1]) == ("bucket", ["--to-revision=2"])
+        assert (results["source"], b.engine.replayed[1]) == ("bucket", 2)
         assert read_all(client) == {b"app/a": b"old", b"other": b"new"}
 
 

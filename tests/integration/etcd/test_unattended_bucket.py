@@ -1,13 +1,16 @@
 """An operator relates a bucket and takes no snapshot. Each story has a model of its own."""
 
 import re
-import subprocess
 from contextlib import ExitStack, contextmanager
-from urllib.parse import urlsplit
 
+import jubilant
 import pytest
 
+from kvbackup.storage.bucket import Bucket
+from kvbackup.storage.s3 import S3Storage
+from kvclient import Client
 from tests.integration.etcd.conftest import BUCKET, ETCD, open_model
+from tests.integration.etcd.manual.test_pages_of_recovery import recover_by_the_manual
 from tests.integration.etcd.manual.test_pages_without_juju import open_daemon, open_network
 from tests.integration.etcd.stories import Keys, reaches, wait_healthy
 from tests.integration.etcd.test_buckets import PROVIDER, wait_for_app
@@ -21,9 +24,9 @@ KEY = "a phrase that nobody guesses"
 
 
 @contextmanager
-def relate_bucket(juju, folder, key=""):
+def relate_bucket(juju, folder, key="", **deployed):
     juju.deploy(BUCKET, PROVIDER)
-    juju.deploy(ETCD, "etcd")
+    juju.deploy(ETCD, "etcd", **deployed)
     status = wait_healthy(juju, 1)
     address = find_own_address(status.apps["etcd"].units["etcd/0"].public_address)
     with serve_bucket(address, folder) as server:
@@ -85,7 +88,8 @@ def test_a_restored_cluster_gets_a_snapshot_of_its_own(juju, store):
 
 def test_an_encrypted_bucket_is_drilled_reverted_from_and_outlives_its_model(tmp_path):
     (tmp_path / "snapshot.key").write_text(f"{KEY}\n")
-    with ExitStack() as outside:
+    # The server listens on the bridge, which the second model keeps in place.
+    with open_model() as second, ExitStack() as outside:
         with open_model() as juju:
             server = outside.enter_context(relate_bucket(juju, tmp_path, KEY))
             wait_for_app(juju, "etcd", "active", "verified snapshot")
@@ -105,19 +109,32 @@ def test_an_encrypted_bucket_is_drilled_reverted_from_and_outlives_its_model(tmp
             wait_for(lambda: reaches(juju, "etcd/0", mistake + 2), 60, "the revert is archived")
             assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
             wait_for_app(juju, "etcd", "active", "restore drill passed")
-            outside.enter_context(keep_reachable(server.url))
         assert restore_by_the_manual(server, tmp_path) == ["app/colour", "blue", "other", "stays"]
+        recover_by_the_manual(second, server, tmp_path)
+        keys = Keys(second, tmp_path)
+        assert (keys.get("app/colour"), keys.get("other")) == ("blue", "stays")
 
 
-@contextmanager
-def keep_reachable(url):
-    """The server listens on the model's bridge, whose address goes with the model."""
-    words = [f"{urlsplit(url).hostname}/32", "dev", "lo"]
-    subprocess.run(["ip", "address", "add", *words], check=True)
-    try:
-        yield
-    finally:
-        subprocess.run(["ip", "address", "del", *words], check=True)
+def test_a_drill_fits_a_small_disk_and_notices_lost_changes(tmp_path):
+    small = {"config": {"quota": "128M"}, "storage": {"data": "loop,1G"}}
+    with open_model() as juju, relate_bucket(juju, tmp_path, **small) as server:
+        wait_for_app(juju, "etcd", "active", "verified snapshot")
+        keys = Keys(juju, tmp_path)
+        with Client(keys.endpoints, tls=keys.tls, timeout_s=30) as client:
+            for _ in range(5):  # these values compress well, so they trigger no snapshot
+                last = [client.put("busy", str(number % 10) * 500_000) for number in range(90)][-1]
+                wait_for(lambda last=last: reaches(juju, "etcd/0", last), 60, "it is archived")
+                juju.run("etcd/0", "compact", {"physical": True})
+        assert juju.run("etcd/0", "restore-drill").results["output"].endswith(f"revision {last}")
+        assert len(list_triggered(juju, "etcd/0")) == 1
+        storage = S3Storage(Bucket("backups", server.access_key, server.secret_key, server.url))
+        storage.delete(
+            one.name for one in storage.list_objects("") if one.name.endswith(f"0{last}.changes")
+        )
+        with pytest.raises(jubilant.TaskError, match="has lost revisions"):
+            juju.run("etcd/0", "restore-drill")
+        wait_for(lambda: len(list_triggered(juju, "etcd/0")) == 2, 60, "a snapshot follows")
+        assert juju.run("etcd/0", "restore-drill").results["result"] == "passed"
 
 
 def restore_by_the_manual(server, folder):

@@ -25,6 +25,7 @@ RIGHT = {
     "snapshot-schedule": ("daily",),
     "recovery-window": ("30d",),
     "follow": ("secret:d57v0dnmp25c762e5vpg",),
+    "old-snapshot-keys": ("secret:d57v0dnmp25c762e5vpg",),
     "snapshot-key": ("secret:d57v0dnmp25c762e5vpg",),
 }
 """Values of options that few would hit upon by chance."""

@@ -6,7 +6,7 @@ the model of the simulation, so that steps have their real consequences.
 
 import hashlib
 import io
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -59,6 +59,7 @@ from etcd_charm.workload.engines.interface import (
     Followed,
     Prepared,
     Proof,
+    Replayed,
     RestoreOptions,
     RestoreReport,
     SnapshotEntry,
@@ -69,10 +70,12 @@ from etcd_charm.workload.engines.interface import (
 from etcd_charm.workload.interfaces import Workload
 from etcd_charm.workload.machine.state import StateStore, UnitState
 from etcdwire import errors
+from etcdwire.changes.segments import decode_segment, name_segment
 from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
 from kvbackup.archiver.report import ArchiveReport
 from kvbackup.storage.bucket import Bucket
 from kvclient import RequestError
+from kvclient.archive.stream import Part
 from tests.kit.memory_storage import FakeStore
 from tests.simulation.charm.cluster_model import Cluster
 
@@ -139,7 +142,9 @@ class FakeEngine:
         self.rests = 0
         self.archiving: Archiving | None = None
         self.archive_report = ArchiveReport()
-        self.replayed: tuple[list[str], list[str]] = ([], [])
+        self.replayed: tuple[list[str], int] = ([], 0)
+        self.has_compacted_replay = False
+        self.uploaded: dict[str, int] = {}
         self.during_rest: Callable[[], None] = lambda: None
         """What happens elsewhere while a hook waits."""
         self.stopped = 0
@@ -532,11 +537,15 @@ class FakeEngine:
         if self.archiving is not None:
             self.archiving = replace(self.archiving, collects=False) if brings_rest else None
 
-    def replay_changes(
-        self, archive: Path, changes: Path, arguments: Sequence[str]
-    ) -> tuple[Path, bool]:
-        self.replayed = (sorted(path.name for path in changes.iterdir()), list(arguments))
-        return archive, False
+    def read_uploaded(self, history: str) -> int:
+        return self.uploaded.get(history, 0)
+
+    def replay_changes(self, archive: Path, parts: Iterable[Part], *, compacts: bool) -> Replayed:
+        *segments, end = parts
+        headers = [decode_segment(part.data).header for part in segments]
+        self.replayed = ([name_segment(one.first, one.last) for one in headers], end.target)
+        self.has_compacted_replay = compacts
+        return Replayed(archive, end.target)
 
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         return after_s + 86_400 if after_s else None

@@ -2,9 +2,8 @@
 
 import json
 import os
-import random
 import shutil
-import sys
+from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -16,10 +15,9 @@ from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.interfaces.buckets import TERMS
 from etcd_charm.workload.backups import archive_service as service
-from etcd_charm.workload.backups.archive_service import replay
 from etcd_charm.workload.backups.room import MEMBER_BYTES, open_sparing
 from etcd_charm.workload.backups.snapshots import pack_snapshot
-from etcd_charm.workload.engines.interface import Archiving
+from etcd_charm.workload.engines.interface import Archiving, Replayed
 from etcd_charm.workload.machine import charm_metrics, host, http_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.rows import revision_of
@@ -45,7 +43,6 @@ from kvbackup.storage.bucket import Bucket
 from kvclient.archive.folder import list_spans
 from kvclient.archive.times import format_time, parse_time
 from tests.kit.memory_storage import FakeStore
-from tests.simulation.test_verified_archives import cut, draw_rows, save
 from tests.unit.etcd_charm.conftest import app_bag
 from tests.unit.etcd_charm.fake_engine import ENDS_OF_COPIES
 from tests.unit.etcd_charm.test_buckets import act, name_own_folder, related
@@ -535,42 +532,11 @@ def test_segments_that_are_joined_during_a_restore_are_not_missed(store, tmp_pat
         Restorer(archive).fetch(found, tmp_path)
 
 
-def test_changes_leave_the_member_its_room(store, tmp_path, monkeypatch):
-    """Those from the bucket, and the snapshot that is made of them."""
-    paths, changes = Paths(charm=tmp_path, root=tmp_path), tmp_path / "changes"
-    changes.mkdir()
-    tool = paths.engine / "bin/raftkvctl"
-    tool.parent.mkdir(parents=True)
-    tool.write_text(
-        f"#!{sys.executable}\nimport sys\nopen(sys.argv[4], 'wb').write(bytes(2 << 20))"
-    )
-    tool.chmod(0o755)
-    (source := tmp_path / "snapshot.db").write_bytes(b"data")
-    usage = SimpleNamespace(free=MEMBER_BYTES + (1 << 20))
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
-    with pytest.raises(NeedsOperator, match="needs more than 1 MiB"):
-        replay(paths, source, changes, [])
-    usage.free += 1 << 20
-    assert replay(paths, source, changes, [])[0].stat().st_size == 2 << 20
-    usage.free = MEMBER_BYTES
+def test_downloads_leave_the_member_its_room(store, tmp_path, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=MEMBER_BYTES))
     archive = Repository(store, "app")
     with pytest.raises(NeedsOperator, match="have to stay"):
-        Restorer(archive, open_sparing).fetch(archive.list_restorable()[0], changes)
-
-
-@pytest.mark.parametrize("first", [5, 6])
-def test_a_replay_tells_whether_the_engine_could_compare_histories(first, tmp_path):
-    paths, changes = Paths(charm=tmp_path, root=tmp_path), tmp_path / "changes"
-    changes.mkdir()
-    tool = paths.engine / "bin/raftkvctl"
-    tool.parent.mkdir(parents=True)
-    tool.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m raftkvctl "$@"')
-    tool.chmod(0o755)
-    rows, builder = draw_rows(random.Random(0), 2, b"k"), SegmentBuilder(1)
-    save(source := tmp_path / "5.db", cut(rows, 2, 5), 0)
-    builder.add(cut(rows, first, 9), NOON)
-    (changes / name_segment(first, 9)).write_bytes(builder.finish({}))
-    assert replay(paths, source, changes, [])[1] == (first == 6)
+        Restorer(archive, open_sparing).fetch(archive.list_restorable()[0], tmp_path)
 
 
 @pytest.mark.parametrize("action", ["restore", "verify-snapshot"])
@@ -578,7 +544,7 @@ def test_a_replay_tells_whether_the_engine_could_compare_histories(first, tmp_pa
 def test_an_action_warns_of_histories_that_were_not_compared(bench, store, action, is_unchecked):
     b, state = related(bench)
     b.engine.bucket_store = place_in(state, store)
-    b.engine.replay_changes = lambda source, *_: (source, is_unchecked)
+    b.engine.replay_changes = lambda source, *_, **__: Replayed(source, 12, is_unchecked)
     warning = act(b, state, action, revision=12).get("warning", "")
     assert ("00.00.01.tar.gz and the changes after it" in warning) == is_unchecked
 
@@ -700,7 +666,7 @@ def test_restore_goes_to_a_time_or_a_revision(bench, store, tmp_path):
     )
     act(b, state, "restore", time="2026-01-02 13:00:24+01:00")
     names, arguments = b.engine.replayed
-    assert arguments == ["--to-revision=23"]
+    assert arguments == 23
     assert names == [name_segment(11, 20), name_segment(21, 30)]
     b.engine.scratch = tmp_path / "verified"
     b.engine.scratch.mkdir()
@@ -709,7 +675,7 @@ def test_restore_goes_to_a_time_or_a_revision(bench, store, tmp_path):
     b.engine.scratch = tmp_path / "next"
     b.engine.scratch.mkdir()
     act(b, state, "restore", revision=12)
-    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
+    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], 12)
 
 
 def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(bench, store):
@@ -718,7 +684,7 @@ def test_the_changes_after_a_snapshot_of_a_lost_application_are_restored_too(ben
     with pytest.raises(testing.ActionFailed, match="see the result restorable"):
         act(b, state, "restore", revision=12)
     act(b, state, "restore", revision=12, id="app/etcd-snapshot-2026-01-02-00.00.01.tar.gz")
-    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
+    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], 12)
 
 
 def test_a_revision_from_before_a_restore_of_etcd_is_not_taken_for_the_present_one(bench, store):
@@ -732,7 +698,7 @@ def test_a_revision_from_before_a_restore_of_etcd_is_not_taken_for_the_present_o
             act(b, state, "restore", revision=12, **words)
     listed = act(b, state, "list-snapshots")["restorable"]
     act(b, state, "verify-snapshot", revision=12, id=listed.partition("needs id=")[2], **words)
-    assert b.engine.replayed[1] == ["--to-revision=12"]
+    assert b.engine.replayed[1] == 12
     bag.local_app_data["cluster-id"] = "1"
     assert "needs id=" not in act(b, state, "list-snapshots")["restorable"]
 
@@ -746,7 +712,7 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
     listed = act(b, state, "list-snapshots")["restorable"]
     snapshot_id = listed.partition("needs id=")[2].split()[0]
     act(b, state, "restore", revision=12, id=snapshot_id)
-    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], ["--to-revision=12"])
+    assert b.engine.replayed == ([name_segment(1, 10), name_segment(11, 20)], 12)
 
 
 @pytest.mark.parametrize(
@@ -755,7 +721,7 @@ def test_a_revision_that_was_lost_in_a_rebuild_is_not_taken_for_the_present_one(
         ({"revision": 25}, [(1, 10), (11, 26)]),
         ({"revision": 25, "id": 1}, [(1, 10), (11, 20), (21, 30)]),
         ({"revision": 75, "id": 1}, [(1, 10), (11, 26), (27, 80)]),
-        ({"revision": 75, "id": 2}, [(11, 20), (21, 30)]),
+        ({"revision": 75, "id": 2}, []),
         ({"time": 25}, [(11, 20), (21, 30)]),
         ({"time": 25, "id": 1}, [(1, 10), (11, 20), (21, 30)]),
         ({"time": 70}, [(1, 10), (11, 26), (27, 80)]),
@@ -774,7 +740,10 @@ def test_a_restore_after_a_rebuild_stays_in_one_history(bench, store, point, spa
         "time": format_time(NOON + point.get("time", 0)),
         "id": f"{name_own_folder(state)}/etcd-snapshot-2026-01-02-00.00.0{point.get('id')}.tar.gz",
     }
-    act(b, state, "restore", **{name: words[name] for name in point})
+    with (
+        nullcontext() if spans else pytest.raises(testing.ActionFailed, match=r"is revision 30\b")
+    ):
+        act(b, state, "restore", **{name: words[name] for name in point})
     assert b.engine.replayed[0] == [name_segment(*span) for span in spans]
 
 
@@ -784,10 +753,6 @@ def test_who_is_asked_for_a_revision_is_told_how_to_stay_in_the_history(bench, s
     rebuild(store, 15, (16, 25))
     b.engine.bucket_store = place_in(state, store)
 
-    def refuse(*_):
-        raise BackupError("name that revision to go there")
-
-    b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match=r"name that revision.* (keep|with) time="):
         act(b, state, "restore", time=format_time(NOON + second))
 
@@ -798,10 +763,6 @@ def test_who_is_offered_the_end_of_a_former_cluster_is_told_so(bench, store, clu
     b.engine.bucket_store = place_in(state, store)
     state.get_relations("cluster")[0].local_app_data["cluster-id"] = cluster
 
-    def refuse(*_):
-        raise BackupError("name that revision to go there")
-
-    b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match="name that revision") as refusal:
         act(b, state, "verify-snapshot", time=format_time(NOON + 99))
     assert ("from before a restore" in refusal.value.message) == (cluster == "2")
@@ -830,8 +791,8 @@ def test_a_former_history_has_no_changes_from_after_its_end(bench, store, spans)
     for span in spans:
         Repository(store, "app").write_segment("1", name_segment(*span), make_segment(*span))
     b.engine.bucket_store = place_in(state, store)
-    act(b, state, "restore", revision=65, time=format_time(NOON + 50))
-    assert b.engine.replayed[0][-1] == name_segment(31, 60), "the replay says where that ends"
+    with pytest.raises(testing.ActionFailed, match=r"ends there.* is revision 60\b"):
+        act(b, state, "restore", revision=65, time=format_time(NOON + 50))
 
 
 def test_a_snapshot_from_after_a_rebuild_does_not_answer_for_a_time_before_it(bench, store):
@@ -860,8 +821,8 @@ def test_no_lost_revision_is_restored_before_the_bucket_has_heard_of_the_rebuild
     b, state = related(bench)
     b.engine.bucket_store = place_in(state, store)
     state.get_relations("cluster")[0].local_app_data["branch"] = make_branch("", NOON + 60, 15)
-    act(b, state, "restore", revision=25)
-    assert b.engine.replayed[0] == [name_segment(1, 10), name_segment(11, 15)], "it ends there"
+    with pytest.raises(testing.ActionFailed, match=r"ends there.* is revision 15\b"):
+        act(b, state, "restore", revision=25)
 
 
 def test_a_rebuild_that_lost_nothing_is_listed_as_one_history(bench, store):
@@ -983,7 +944,7 @@ def test_a_time_before_the_first_archived_change_is_the_snapshot(bench, store, s
             act(b, state, "restore", time=when)
     else:
         act(b, state, "restore", time=when)
-        assert b.engine.replayed[1] == ["--to-revision=20"]
+        assert b.engine.replayed[1] == 20
 
 
 @pytest.mark.parametrize("is_named", [False, True])
@@ -997,7 +958,7 @@ def test_changes_are_restored_as_far_back_as_they_are_kept(bench, store, is_name
         act(b, state, "restore", revision=12, id=min(b.engine.bucket_store.places))
     else:
         act(b, replace(state, config={"snapshot-retention": 30}), "restore", revision=12)
-    assert b.engine.replayed[1] == ["--to-revision=12"]
+    assert b.engine.replayed[1] == 12
 
 
 @pytest.mark.parametrize("made", [15, 12])
@@ -1009,7 +970,7 @@ def test_a_snapshot_with_changes_of_the_time_is_not_taken_for_one_before_it(benc
     snapshot_id = f"{name_own_folder(state)}/etcd-snapshot-2026-01-02-00.00.02.tar.gz"
     b.engine.bucket_store.made[snapshot_id] = when = format_time(NOON + made)
     act(b, state, "restore", time=when)
-    assert b.engine.replayed[1] == [f"--to-revision={made - 1}"]
+    assert b.engine.replayed[1] == made - 1
     assert name_segment(1, 10) in b.engine.replayed[0]
     with pytest.raises(testing.ActionFailed, match="is from before that"):
         act(b, state, "restore", time=when, id=snapshot_id)
@@ -1023,7 +984,7 @@ def test_a_copied_bucket_goes_back_to_times_before_the_copy(bench, store):
     )
     assert act(b, state, "list-snapshots")["restorable"].startswith("2026-01-02 00:00:01 UTC")
     act(b, state, "restore", time=format_time(NOON + 15))
-    assert b.engine.replayed[1] == ["--to-revision=14"]
+    assert b.engine.replayed[1] == 14
     assert name_segment(1, 10) in b.engine.replayed[0], "the later one's name is too early"
 
 
@@ -1050,17 +1011,13 @@ def test_a_gap_is_not_taken_for_the_end_of_the_changes(bench, store, point, is_m
     gap = "lacks revisions 11 to 20" if is_missing else name_segment(11, 20)
     with pytest.raises(testing.ActionFailed, match=f"{gap}.*00.00.01.tar.gz is revision 10"):
         act(b, state, "restore", **point)
-    assert b.engine.replayed == ([], [])
+    assert b.engine.replayed == ([], 0)
 
 
 def test_a_refusal_names_no_scratch_folder(bench, store):
     b, state = related(bench)
     b.engine.bucket_store = place_in(state, store)
 
-    def refuse(_archive, changes, _arguments):
-        raise BackupError(f"revision 99: {changes} ends there")
-
-    b.engine.replay_changes = refuse
     with pytest.raises(testing.ActionFailed, match="revision 99: the archive ends there"):
         act(b, state, "restore", revision=99)
 
@@ -1090,7 +1047,7 @@ def test_a_point_that_cannot_be_reached_is_refused(bench, store, wrong, text):
     b.engine.bucket_store = place_in(state, store)
     with pytest.raises(testing.ActionFailed, match=text):
         act(b, state, "restore", **wrong)
-    assert b.engine.replayed == ([], [])
+    assert b.engine.replayed == ([], 0)
 
 
 def test_a_time_needs_a_bucket(bench):

@@ -185,3 +185,17 @@ def test_a_recovery_window_keeps_more_than_the_count(bench, window, left):
     fire(b, state)
     assert len(b.engine.bucket_store.objects) == left
     assert b.engine.archiving.window_s == parse_window(window)
+
+
+@pytest.mark.parametrize(("recent", "is_due"), [(0, True), (2, True), (3, False)])
+def test_changes_that_outweigh_their_snapshot_get_one_within_the_rate_limit(bench, recent, is_due):
+    b, state = related(bench)
+    last_s = int(time.time()) - 600
+    record = SnapshotRecord("etcd/0", last_s, "", last_s, last_s, (last_s,) * recent)
+    state.get_relations("cluster")[0].local_app_data[bags.SNAPSHOT] = bags.encode_snapshot(record)
+    b.engine.archive_report = ArchiveReport(outweighed_s=last_s + 1)
+    assert "needs a snapshot" not in b.wake(state).app_status.message
+    assert (TRIGGERED in b.engine.cared) is is_due
+    request(b)
+    b.wake(state)
+    assert TRIGGERED in b.engine.cared, "a gap does not wait as long"

@@ -67,7 +67,7 @@ def test_the_first_drill_comes_after_an_hour_and_the_next_after_a_week(backed_up
     assert STARTED in b.engine.cared
     b.engine.cared.clear()
     state = drill(b, state)
-    assert b.engine.replayed[1] == ["--to-revision=30"]
+    assert b.engine.replayed[1] == 30
     assert b.engine.live_keys.revisions == b.engine.restored_keys.revisions == [30]
     assert re.search(r"drill passed \d+ s ago: a restore takes \d+ s", state.app_status.message)
     assert WEEK_S - 60 < read_record(state)["next_s"] - time.time() <= WEEK_S
@@ -93,7 +93,8 @@ def test_a_drill_that_fails_blocks_until_one_passes(backed_up, trouble):
     assert read_figures(b)[charm_metrics.DRILL_FAILED] == 1
     assert read_record(state)["next_s"] - time.time() <= RETRY_S
     b.engine.bucket_store.objects, b.engine.restored_keys.value = objects, b"v"
-    b.engine.replay_changes = lambda source, *_: (source, False)
+    vars(b.engine).pop("replay_changes", None)
+    state = fire(b, state, Job.TRIGGERED_SNAPSHOT)
     b.engine.live_keys.refusal = RequestError(COMPACTED.code, COMPACTED.message)
     state = drill(b, state)
     assert isinstance(state.app_status, testing.BlockedStatus), "inconclusive is no success"
@@ -101,7 +102,7 @@ def test_a_drill_that_fails_blocks_until_one_passes(backed_up, trouble):
     assert isinstance(drill(b, state).app_status, testing.ActiveStatus)
 
 
-def fail_to_replay(*_):
+def fail_to_replay(*_, **__):
     raise OSError(28, "No space left on device", "/data")
 
 
@@ -146,3 +147,29 @@ def test_no_drill_starts_that_could_not_pass(backed_up, obstacle):
     state = b.wake(replace(make_due(state), config=options.get(obstacle, {})))
     assert STARTED not in b.engine.cared
     assert ("restore-drill" in app_bag(state)) is (obstacle != "option")
+
+
+@pytest.mark.parametrize("first", [21, 6])
+def test_a_bucket_that_lost_its_newest_changes_fails_and_gets_a_snapshot(backed_up, first):
+    b, state = backed_up
+    store = b.engine.bucket_store
+    b.engine.uploaded[f"{b.engine.cluster.cluster_id:x}"] = 30
+    segments = sorted(name for name in store.objects if "/changes/" in name)
+    store.delete(segments[first // 10 :])
+    state = drill(b, state)
+    assert isinstance(state.app_status, testing.BlockedStatus)
+    assert f"has lost revisions {first} to 30" in read_record(state)["outcome"]["detail"]
+    assert ("triggered_snapshot", "etcd/0", True) in b.engine.cared
+    b.engine.cared.clear()
+    b.wake(fire(b, state, Job.TRIGGERED_SNAPSHOT))
+    assert sum("/triggered/" in name for name in store.objects) == 1
+    assert ("triggered_snapshot", "etcd/0", True) not in b.engine.cared, "one is enough"
+
+
+def test_without_an_archiver_the_newest_snapshot_must_be_there(backed_up):
+    b, state = backed_up
+    state = fire(b, replace(state, config={"archive-age": 0}), Job.SCHEDULED_SNAPSHOT)
+    store = b.engine.bucket_store
+    store.delete([name for name in store.objects if "/daily/" in name])
+    with pytest.raises(testing.ActionFailed, match="lacks the snapshot of"):
+        act(b, state, "restore-drill")

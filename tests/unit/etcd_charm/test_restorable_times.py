@@ -54,7 +54,7 @@ class Story:
             act(self.bench, self.state, "verify-snapshot", time=format_time(NOON + second), **more)
         except testing.ActionFailed as refusal:
             return refusal.message
-        return self.bench.engine.replayed[1][0]
+        return f"--to-revision={self.bench.engine.replayed[1]}"
 
     def keep_listed(self, seconds) -> list[int]:
         """Return those times that `restorable` includes."""

@@ -1,7 +1,8 @@
 """Decides which backup job the Juju leader starts.
 
 A scheduled snapshot follows the calendar. A triggered snapshot gives the archive a base: the archiver
-requests one when the bucket is new, and after a gap, a restore, a rebuild or a change of the key.
+requests one when the bucket is new, and after a gap, a restore, a rebuild or a change of the key. So
+does a drill that finds something missing. One also follows when the changes outweigh the last snapshot.
 """
 
 import enum
@@ -22,6 +23,9 @@ TRIGGER_PAUSE_S: Final = 60
 TRIGGER_PAUSE_MAX_S: Final = 4 * 3600
 TRIGGER_MEMORY_S: Final = 86_400
 """Each triggered snapshot within this time doubles the pause before the next one."""
+UNHURRIED_AFTER: Final = 3
+"""After so many, a snapshot that only shortens restores takes the longest pause. A busy cluster would
+otherwise use up the short pauses that a gap needs."""
 
 
 class Job(enum.Enum):
@@ -78,10 +82,22 @@ def _is_scheduled_overdue(facts: Facts, scheduled_s: int | None) -> bool:
 def needs_base(facts: Facts) -> bool:
     """Whether the bucket needs a snapshot. A request from before the last good one is out of date."""
     settings, record = facts.settings, facts.record.snapshot
+    drill = facts.backups.drill
+    if (
+        drill
+        and drill.outcome.needs_snapshot
+        and drill.taken_s <= facts.now_s
+        and _is_open(facts, drill.taken_s)
+    ):
+        return True
     if not settings.archive_age_s:  # no archiver runs that could request the first one
         is_default = settings.has_default_schedule and bool(settings.snapshot_schedule)
         return is_default and not (record and record.verified_s)
-    requested_s = facts.backups.archive.requested_s
+    return _is_open(facts, facts.backups.archive.requested_s)
+
+
+def _is_open(facts: Facts, requested_s: int) -> bool:
+    record = facts.record.snapshot
     if record is not None and not record.problem and record.finished_s <= facts.now_s:
         return requested_s > record.finished_s
     return requested_s > 0
@@ -93,7 +109,11 @@ def is_trigger_due(facts: Facts) -> bool:
         return False
     recent = list_recent_triggers(facts.record.snapshot, facts.now_s)
     pause_s = min((TRIGGER_PAUSE_S << len(recent)) // 2, TRIGGER_PAUSE_MAX_S)
-    return needs_base(facts) and (not recent or has_passed(pause_s, recent[-1], facts.now_s))
+    if not needs_base(facts):
+        if not _is_open(facts, facts.backups.archive.outweighed_s):
+            return False
+        pause_s = pause_s if len(recent) < UNHURRIED_AFTER else TRIGGER_PAUSE_MAX_S
+    return not recent or has_passed(pause_s, recent[-1], facts.now_s)
 
 
 def list_recent_triggers(record: SnapshotRecord | None, now_s: int) -> tuple[int, ...]:

@@ -44,6 +44,8 @@ class DrillOutcome:
     detail: str = ""
     restore_s: int = 0
     """From the start of the download until the temporary member served."""
+    needs_snapshot: bool = False
+    """Whether the bucket lacks something that a new snapshot replaces."""
 
 
 @frozen

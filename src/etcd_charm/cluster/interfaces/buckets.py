@@ -15,7 +15,7 @@ from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.urls import has_login
 from kvbackup.errors import Terms
-from kvbackup.repository.layout import CHECKSUM, PLACE
+from kvbackup.repository.layout import CHECKSUM, ORIGIN, PLACE
 from kvbackup.storage.bucket import AMAZON, Bucket, is_endpoint
 from kvbackup.storage.encrypted import KEY_LENGTH_MIN
 
@@ -29,7 +29,8 @@ VERSION_FIELDS: Final = ("version", "lib-version")
 KEY_FIELD: Final = "key"
 TERMS: Final = Terms(
     key="snapshot-key",
-    set_key="set the option snapshot-key to its secret",
+    set_key="set the option snapshot-key to its secret, or old-snapshot-keys only to read it",
+    add_key="add its key to the secret of the option old-snapshot-keys",
     listing="the action list-snapshots",
     ranges="the result restorable of the action list-snapshots",
     snapshot="id={}",
@@ -114,6 +115,7 @@ def _decode_attributes(text: str) -> tuple[tuple[str, str], ...]:
             )
         if match[1].lower().removeprefix("x-amz-meta-") not in (
             CHECKSUM,
+            ORIGIN,
             PLACE,
         ):  # a snapshot's own
             headers.append((match[1], match[2]))

@@ -1,7 +1,7 @@
-"""The application's repository in the bucket, as actions read it."""
+"""The repositories in the bucket, as actions read them."""
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -10,23 +10,32 @@ import ops
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.cluster.interfaces.buckets import TERMS
 from etcd_charm.cluster.settings import load_settings
-from etcd_charm.reconcile.actions.context import ActionRefused
-from etcd_charm.reconcile.relations.backups import choose_folder, read_bucket, read_snapshot_key
+from etcd_charm.reconcile.actions.context import ActionRefused, limit_lines
+from etcd_charm.reconcile.relations.backups import (
+    choose_folder,
+    read_bucket,
+    read_old_keys,
+    read_snapshot_key,
+)
 from etcd_charm.reconcile.relations.branches import read_present
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.interfaces import Workload
 from kvbackup.errors import BackupError
 from kvbackup.progress import Meter
 from kvbackup.repository.catalogue import UNKNOWN, Present, Restorable
-from kvbackup.repository.layout import find_folder
-from kvbackup.repository.planning import Point
-from kvbackup.repository.ranges import describe_ranges
-from kvbackup.repository.repository import Repository, find_repository
+from kvbackup.repository.latest import list_doubts
+from kvbackup.repository.ownership import find_repository, list_repositories
+from kvbackup.repository.planning import Point, needs_changes
+from kvbackup.repository.ranges import describe_latest, describe_ranges
+from kvbackup.repository.repository import Repository
 from kvbackup.repository.restoring import Restorer
 from kvbackup.repository.retention import Retention
+from kvbackup.storage.interface import Storage
 
 PROGRESS_S: Final = 10.0
 """Between two lines of progress. Each one is a call to the controller."""
+FOREIGN: Final = Retention(1000)
+"""The most that another application may keep."""
 KEEP_TIME: Final = "another history may have the same revisions, so keep time= beside revision="
 BEFORE_RESTORE: Final = (
     "these changes are from before a restore, and those after it need a snapshot from after it"
@@ -47,86 +56,125 @@ class Fetched(NamedTuple):
 
 
 class Past:
-    """What the bucket allows to restore. ``say`` gets the progress of transfers."""
+    """What a repository allows to restore. ``say`` gets the progress of transfers."""
 
     def __init__(
-        self, charm: ops.CharmBase, workload: Workload, say: Callable[[str], None] = lambda _: None
+        self,
+        charm: ops.CharmBase,
+        workload: Workload,
+        say: Callable[[str], None] = lambda _: None,
+        folder: str = "",
     ) -> None:
+        """Without a ``folder``, it is the repository of a named snapshot, or this application's."""
         self._charm = charm
         self._workload = workload
         self._say = say
+        self._folder = folder
 
-    @property
-    def _retention(self) -> Retention:
-        return load_settings(self._charm.config)[0].retention
-
-    def open(self, snapshot_id: str = "", *, reads_key: bool = True) -> Repository | None:
-        """Return this application's repository, or the one that has a snapshot; none without a bucket."""
+    def _open_storage(self) -> Storage | None:
         bucket = read_bucket(self._charm.model)
-        if bucket is None:
+        return self._workload.archive.open_store(bucket) if bucket else None
+
+    def open(self) -> Repository | None:
+        """Return this application's repository, to write to; none without a bucket."""
+        if (storage := self._open_storage()) is None:
             return None
-        storage = self._workload.archive.open_store(bucket)
-        folder = find_repository(storage, snapshot_id) or choose_folder(self._charm)
-        key = read_snapshot_key(self._charm) if reads_key else ""
-        return Repository(storage, folder, key, TERMS, Meter(self._say, PROGRESS_S))
+        key, meter = read_snapshot_key(self._charm), Meter(self._say, PROGRESS_S)
+        return Repository(storage, choose_folder(self._charm), key, TERMS, meter)
+
+    def open_for_reading(self, snapshot_id: str = "", *, needs_keys: bool = True) -> Repository:
+        """Return the repository with all keys. Unless it ``needs_keys``, their secrets may be unusable."""
+        if (storage := self._open_storage()) is None:
+            raise ActionRefused(
+                "id=, repository=, time= and revision= need a bucket: relate s3-parameters first"
+            )
+        folder = find_repository(storage, snapshot_id) if snapshot_id else self._folder
+        keys = []
+        try:
+            keys.append(read_snapshot_key(self._charm))
+            keys += read_old_keys(self._charm)
+        except NeedsOperator:
+            if needs_keys:
+                raise
+        meter = Meter(self._say, PROGRESS_S)
+        return Repository(storage, folder or choose_folder(self._charm), "", TERMS, meter, keys)
+
+    def _read_context(self, repository: Repository) -> tuple[Retention, Present]:
+        if repository.folder != choose_folder(self._charm):
+            return FOREIGN, UNKNOWN
+        return load_settings(self._charm.config)[0].retention, read_present(self._charm)
 
     def describe(self) -> dict[str, str]:
-        """Return from where to where a restore may go, for each cluster that there was."""
-        repository = self.open()
-        present = read_present(self._charm)
-        lines = describe_ranges(repository, self._retention, present) if repository else []
-        return {"restorable": "\n".join(lines)} if lines else {}
-
-    def _open_restorer(self, snapshot_id: str) -> Restorer:
-        repository = self.open(snapshot_id)
-        if repository is None:
-            raise ActionRefused(
-                "time= and revision= are for changes in a bucket: relate s3-parameters"
-            )
-        return Restorer(repository, open_sparing)
-
-    def _read_present(self, point: Point) -> Present:
-        is_own = find_folder(point.snapshot_id) in ("", choose_folder(self._charm))
-        return read_present(self._charm) if is_own else UNKNOWN
+        """Return the restorable ranges of this application, and those of all in the bucket."""
+        if (storage := self._open_storage()) is None:
+            return {}
+        results, lines, own = {}, [], choose_folder(self._charm)
+        for folder in filter(None, list_repositories(storage, "", nested=True)):
+            repository = Past(self._charm, self._workload, self._say, folder).open_for_reading()
+            context = self._read_context(repository)
+            try:
+                ranges = describe_ranges(repository, *context)
+            except BackupError as error:
+                if folder == own:
+                    raise
+                ranges = [f"not known: {error}"]
+            if folder == own and ranges:
+                results["restorable"] = "\n".join(ranges)
+            lines.append(f"repository={folder}{' (this application)' if folder == own else ''}")
+            lines.append(f"  latest: {describe_latest(repository, *context)}")
+            lines += (f"  range: {line}" for line in ranges)
+        return results | ({"repositories": limit_lines(lines)} if lines else {})
 
     def choose(self, point: Point) -> Restorable:
         """Return the snapshot and the history that lead to a point."""
-        restorer = self._open_restorer(point.snapshot_id)
-        return restorer.choose(point, self._retention, self._read_present(point))
+        repository = self.open_for_reading(point.snapshot_id)
+        if self._folder and not repository.list_snapshots():
+            raise ActionRefused(
+                f"repository={self._folder} has no snapshot: see the result repositories of {TERMS.listing}"
+            )
+        return Restorer(repository).choose(point, *self._read_context(repository))
+
+    def list_doubts(self, latest: Restorable) -> list[str]:
+        repository = self.open_for_reading()
+        return list(list_doubts(repository, latest, self._read_context(repository)[0]))
 
     @contextmanager
-    def fetch(self, chosen: Restorable, point: Point | None) -> Iterator[Fetched]:
-        """Give a snapshot with its changes up to a point, or without any. It is deleted afterwards.
+    def fetch(
+        self, chosen: Restorable, point: Point, *, compacts: bool = True
+    ) -> Iterator[Fetched]:
+        """Give a snapshot with its changes up to a point. It is deleted afterwards.
 
         Raises:
             BackupError: the archive does not reach that far, or something is damaged.
             NeedsOperator: there is no room.
         """
-        restorer = self._open_restorer(point.snapshot_id if point else "")
+        repository = self.open_for_reading(point.snapshot_id)
+        restorer = Restorer(repository, open_sparing)
         with self._workload.snapshots.open_scratch_folder() as folder:
-            source, changes = folder / "snapshot.tar.gz", folder / "changes"
+            source = folder / "snapshot.tar.gz"
             restorer.fetch_snapshot(chosen.base.snapshot_id, source)
-            if point is None:
+            if not needs_changes(chosen, point):
                 yield Fetched(source)
                 return
-            changes.mkdir()
             try:
-                revision = restorer.fetch_until(chosen, point, changes)
-                until = f"--to-revision={revision}"
-                later, is_unchecked = self._workload.archive.replay_changes(
-                    source, changes, [until]
-                )
+                with closing(restorer.stream(chosen, point, folder)) as parts:
+                    later = self._workload.archive.replay_changes(source, parts, compacts=compacts)
             except (BackupError, NeedsOperator) as error:
-                reason = str(error).replace(f"{changes}/", "").replace(str(changes), "the archive")
-                advice = _list_advice(chosen, point, self._read_present(point))
-                raise BackupError("; ".join((reason, *advice))) from error
-            warning = UNCHECKED.format(chosen.base.snapshot_id) if is_unchecked else ""
-            yield Fetched(later, revision, warning)
+                advice = _list_advice(chosen, point, self._read_context(repository)[1])
+                raise BackupError(
+                    "; ".join((str(error).replace(f"{folder}/", ""), *advice))
+                ) from error
+            warning = UNCHECKED.format(chosen.base.snapshot_id) if later.is_unchecked else ""
+            yield Fetched(later.snapshot, later.revision, warning)
 
 
 def _list_advice(chosen: Restorable, point: Point, present: Present) -> Iterator[str]:
     """Give what an operator has to know before naming the revision that a refusal suggests."""
-    if not point.revision and (chosen.reuse or chosen.history != chosen.base.history):
+    if (
+        point.second
+        and not point.revision
+        and (chosen.reuse or chosen.history != chosen.base.history)
+    ):
         needs_id = chosen.needs_id(point.second) or point.snapshot_id
         yield KEEP_TIME + (f" and id={chosen.base.snapshot_id}" if needs_id else "")
     if present.is_after(chosen.history):

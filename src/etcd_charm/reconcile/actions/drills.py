@@ -21,13 +21,18 @@ from etcd_charm.reconcile.actions.context import (
 )
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.relations.backups import find_relation, look_at_bucket
+from etcd_charm.reconcile.relations.branches import read_branch
 from etcd_charm.reconcile.relations.drills import read_drill, write_drill
 from etcd_charm.workload.engines.interface import Wanted
 from kvbackup.errors import BackupError
 from kvbackup.key_digests import KeyDigest, digest_keys
-from kvbackup.repository.planning import Point
+from kvbackup.repository.catalogue import Restorable
+from kvbackup.repository.histories import name_history
+from kvbackup.repository.latest import demand_uploaded
+from kvbackup.repository.layout import read_second
+from kvbackup.repository.planning import Point, find_latest_revision
 from kvclient import KvClientError
-from kvclient.archive.chain import find_end
+from kvclient.archive.times import format_time
 
 logger = logging.getLogger(__name__)
 
@@ -68,12 +73,16 @@ def _run(
     try:
         outcome = _compare(context, juju, wanted, urls, say)
     except (BackupError, NeedsOperator, KvClientError) as error:
-        outcome = DrillOutcome(DrillResult.FAILED, str(error))
+        outcome = DrillOutcome(
+            DrillResult.FAILED, str(error), needs_snapshot=isinstance(error, BackupError)
+        )
     except OSError as error:
         outcome = DrillOutcome(DrillResult.FAILED, f"{error.filename}: {error.strerror}")
     logger.info("restore drill %s: %s", outcome.result.value, outcome.detail)
     former = read_drill(charm) or plan_first_drill(facts.now_s)
     write_drill(charm, record_drill(former, outcome, int(time.time())))
+    if outcome.needs_snapshot:
+        context.reconciler.wake("the bucket needs a snapshot")
     return outcome
 
 
@@ -87,17 +96,14 @@ def _compare(
     """The cluster is read first: it may compact the revision while the backup is restored."""
     workload = context.workload
     past = Past(context.charm, workload, say)
-    chosen = past.choose(Point())
-    if juju.record.cluster_id and int(chosen.base.cluster, 16) != int(juju.record.cluster_id, 16):
-        raise BackupError("the bucket has no snapshot of this cluster: run the action snapshot")
-    end = find_end(chosen.segments)
-    has_changes = end > chosen.base.last_revision
-    revision = end if has_changes else chosen.base.revision
+    chosen = _choose_latest(context, juju, past)
+    revision = find_latest_revision(chosen)
     expected, problem = _digest_cluster(context, urls, revision)
+    compacts = revision >= chosen.base.last_revision  # or the snapshot may be beyond it
     began_s = time.monotonic()
     context.reconciler.adopt_options(juju)
     with (
-        past.fetch(chosen, Point(revision=end) if has_changes else None) as fetched,
+        past.fetch(chosen, Point(), compacts=compacts) as fetched,
         workload.snapshots.serve_snapshot(wanted, juju.storage, fetched.snapshot) as client,
     ):
         restore_s = math.ceil(time.monotonic() - began_s)
@@ -113,6 +119,21 @@ def _compare(
         return DrillOutcome(DrillResult.FAILED, detail, restore_s)
     detail = f"{found.keys_count} keys equal the cluster's at revision {revision}"
     return DrillOutcome(DrillResult.PASSED, detail, restore_s)
+
+
+def _choose_latest(context: ActionContext, juju: JujuFacts, past: Past) -> Restorable:
+    """Return the bucket's latest state, and refuse one that is older than what was uploaded."""
+    cluster_id = int(juju.record.cluster_id or "0", 16)
+    history = name_history(cluster_id, read_branch(context.charm))
+    uploaded = context.workload.archive.read_uploaded(history)  # first: the archiver goes on
+    chosen = past.choose(Point())
+    if int(chosen.base.cluster, 16) != cluster_id:
+        raise BackupError("the bucket has no snapshot of this cluster: run the action snapshot")
+    demand_uploaded(past.open_for_reading(), chosen, history, uploaded)
+    taken_s = juju.record.snapshot.verified_s if juju.record.snapshot else 0
+    if not juju.settings.archive_age_s and 0 < read_second(chosen.base.snapshot_id) < taken_s:
+        raise BackupError(f"the bucket lacks the snapshot of {format_time(taken_s)}")
+    return chosen
 
 
 def _digest_cluster(

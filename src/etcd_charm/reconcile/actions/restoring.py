@@ -29,20 +29,18 @@ from etcd_charm.reconcile.actions.context import (
     add_warnings,
     limit_lines,
 )
-from etcd_charm.reconcile.actions.params import PointParams, path_field
+from etcd_charm.reconcile.actions.params import PointParams, path_field, text_field
 from etcd_charm.reconcile.actions.salvaging import open_salvaged
 from etcd_charm.reconcile.gather import JujuFacts
 from etcd_charm.reconcile.loop import make_token
 from etcd_charm.reconcile.relations import bags
-from etcd_charm.reconcile.relations.backups import (
-    find_key_error,
-)
 from etcd_charm.reconcile.resources import fetch_resource
 from etcd_charm.workload.backups.room import open_sparing
 from etcd_charm.workload.engines.interface import (
     RestoreOptions,
     RestoreReport,
 )
+from kvbackup.repository.latest import describe_omitted
 from kvbackup.storage.encrypted import is_encrypted
 
 TAKES_WRITES = "with the restored data this cluster takes writes, and follows no other one"
@@ -60,6 +58,7 @@ class SourceParams(PointParams):
     """Which snapshot to use. Without any parameter it is the resource `snapshot`."""
 
     path: Path | None = path_field()
+    repository: str = text_field()
 
 
 @dataclass
@@ -82,7 +81,7 @@ def verify_snapshot(context: ActionContext, event: ops.ActionEvent) -> None:
         context.reconciler.adopt_options(juju)
         proof = context.workload.snapshots.verify_snapshot(wanted, juju.storage, source)
     add_warnings(event, warning)
-    name = params.time or params.revision or params.id or source
+    name = params.time or params.revision or params.id or params.repository or source
     event.set_results({"output": f"a member serves from {name}", "revision": str(proof.revision)})
 
 
@@ -112,7 +111,9 @@ def restore(context: ActionContext, event: ops.ActionEvent) -> None:
     order = Restore(secrets.token_hex(4), juju.unit, make_token(), gathers=True)
     # Its time counts from when all is ready: to prepare large data takes long.
     salvaged = open_salvaged(context, event, facts) if params.salvage else None
-    with salvaged or _find_source(context, event, params) as (source, warning):
+    # Only an etcd that cannot raise its revision serves the history from before a restore.
+    compacts = not (params.allow_revision_rollback and juju.record.claim.engine == "etcd")
+    with salvaged or _find_source(context, event, params, compacts=compacts) as (source, warning):
         options = _read_restore_options(params, facts, order, source)
         context.reconciler.adopt_options(juju)
         report = context.workload.snapshots.prepare_restore(wanted, juju.storage, options)
@@ -219,33 +220,33 @@ def _cancel_restore(
 
 @contextmanager
 def _find_source(
-    context: ActionContext, event: ops.ActionEvent, params: SourceParams
+    context: ActionContext, event: ops.ActionEvent, params: SourceParams, *, compacts: bool = True
 ) -> Iterator[tuple[Path, str]]:
     """Give the snapshot that an action is about, and any warning; one from the bucket goes again."""
     file, snapshot_id = params.path, params.id
-    if params.time or params.revision:
+    if params.repository and (snapshot_id or file):
+        raise ActionRefused("say only one of repository=, id= and path=")
+    past = Past(
+        context.charm,
+        context.workload,
+        event.log,
+        params.repository.strip("/") or params.repository,
+    )
+    if params.time or params.revision or params.repository:
         if file is not None:
             raise ActionRefused("path= is one snapshot, without the changes that follow it")
-        past, point = Past(context.charm, context.workload, event.log), params.point
-        with past.fetch(past.choose(point), point) as fetched:
-            yield fetched.snapshot, fetched.warning
+        chosen = past.choose(params.point)
+        doubts = [] if params.time or params.revision else past.list_doubts(chosen)
+        with past.fetch(chosen, params.point, compacts=compacts) as fetched:
+            yield fetched.snapshot, "\n".join(filter(None, (*doubts, fetched.warning)))
         return
     if not snapshot_id:
-        yield (
-            file
-            or _fetch_snapshot(
-                context,
-            ),
-            "",
-        )
+        yield file or _fetch_snapshot(context), ""
         return
     if file is not None:
         raise ActionRefused("say either path= or id=")
     # A renamed one may be encrypted as well; one that is not needs no usable key.
-    reads_key = is_encrypted(snapshot_id) or not find_key_error(context.charm)
-    repository = Past(context.charm, context.workload, event.log).open(reads_key=reads_key)
-    if repository is None:
-        raise ActionRefused("id= is for snapshots in a bucket: relate s3-parameters first")
+    repository = past.open_for_reading(snapshot_id, needs_keys=is_encrypted(snapshot_id))
     with context.workload.snapshots.open_scratch_folder() as folder:
         source = folder / "snapshot.tar.gz"
         try:
@@ -255,7 +256,7 @@ def _find_source(
             raise ActionRefused(
                 f"no room for {snapshot_id} at {folder}: {error.strerror}"
             ) from error
-        yield source, ""
+        yield source, describe_omitted(repository, snapshot_id, f"repository={repository.folder}")
 
 
 def _fetch_snapshot(context: ActionContext) -> Path:

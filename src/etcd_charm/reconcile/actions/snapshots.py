@@ -4,6 +4,7 @@ import logging
 import time
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import ops
@@ -50,8 +51,8 @@ from etcd_charm.workload.machine.host import ProgramFailed
 from etcd_charm.workload.machine.paths import SNAPSHOT_FOLDER
 from kvbackup.errors import BackupError
 from kvbackup.repository.layout import Kind, format_place
+from kvbackup.repository.ownership import list_snapshots as list_stored
 from kvbackup.repository.repository import Repository
-from kvbackup.repository.repository import list_snapshots as list_stored
 
 logger = logging.getLogger(__name__)
 
@@ -192,10 +193,16 @@ def _try_scheduled(context: ActionContext, juju: JujuFacts, facts: Facts, job: J
     )
     path = workload.snapshots.keep_snapshot(taken.path, *local)
     try:
-        if repository := Past(context.charm, context.workload, logger.info).open():
-            repository.prune_snapshots(_upload(context, repository, path, kind, place), retention)
+        repository = Past(context.charm, context.workload, logger.info).open()
+        snapshot_id = _upload(context, repository, path, kind, place) if repository else ""
     except (NeedsOperator, BackupError) as error:
         raise NeedsOperator(Code.BACKUP_FAILING, f"it is on {juju.unit} only: {error}") from error
+    try:
+        if repository:
+            repository.prune_snapshots(snapshot_id, retention, partial(logger.info, "deleted %s"))
+    except BackupError as error:
+        text = f"it is in the bucket, but expired snapshots remain: {error}"
+        raise NeedsOperator(Code.BACKUP_FAILING, text) from error
     return is_compared
 
 

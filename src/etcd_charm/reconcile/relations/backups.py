@@ -40,6 +40,7 @@ ENDPOINT: Final = "s3-parameters"
 VERSIONS: Final = {"version": "1", "lib-version": "1.0"}
 """Of the interface, for providers with its published library and for those with its copies."""
 KEY_OPTION: Final = "snapshot-key"
+OLD_KEYS_OPTION: Final = "old-snapshot-keys"
 SILENT_SINCE: Final = "provider-silent-since"
 SILENCE_S: Final = 30
 """Longer than a provider takes for its relation-created hook, in which it names its version."""
@@ -169,16 +170,27 @@ def read_snapshot_key(charm: ops.CharmBase) -> str:
         NeedsOperator: the option's secret is of no use.
     """
     uri = str(charm.config.get(KEY_OPTION) or "")
-    if not uri:
-        return ""
+    return decode_snapshot_key(uri, _read_secret(charm, KEY_OPTION)) if uri else ""
+
+
+def read_old_keys(charm: ops.CharmBase) -> list[str]:
+    """Return the keys that only read backups: each field of the option's secret is one.
+
+    Raises:
+        NeedsOperator: the secret cannot be read.
+    """
+    if not charm.config.get(OLD_KEYS_OPTION):
+        return []
+    return [key.strip() for key in _read_secret(charm, OLD_KEYS_OPTION).values()]
+
+
+def _read_secret(charm: ops.CharmBase, option: str) -> dict[str, str]:
+    uri = str(charm.config[option])
     try:
-        secret = charm.model.get_secret(id=uri).get_content(refresh=True)
+        return charm.model.get_secret(id=uri).get_content(refresh=True)
     except ops.ModelError as error:
         reason = describe_unreadable(uri, charm.app.name)
-        raise NeedsOperator(
-            Code.SNAPSHOT_KEY_UNUSABLE, f"option {KEY_OPTION}: {reason}"
-        ) from error
-    return decode_snapshot_key(uri, secret)
+        raise NeedsOperator(Code.SNAPSHOT_KEY_UNUSABLE, f"option {option}: {reason}") from error
 
 
 def find_key_error(charm: ops.CharmBase) -> Condition | None:

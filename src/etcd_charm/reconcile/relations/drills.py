@@ -20,7 +20,12 @@ def read_drill(charm: ops.CharmBase) -> DrillRecord | None:
         return None
     found = json.loads(text)
     last = found["outcome"]
-    outcome = DrillOutcome(DrillResult(last["result"]), last["detail"], last["restore_s"])
+    outcome = DrillOutcome(
+        DrillResult(last["result"]),
+        last["detail"],
+        last["restore_s"],
+        last.get("needs_snapshot", False),
+    )
     return DrillRecord(
         found["next_s"], found["pass_due_s"], found["taken_s"], outcome, found["restore_s"]
     )

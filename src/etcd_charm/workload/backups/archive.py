@@ -2,22 +2,24 @@
 
 import hashlib
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import astuple
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcd_charm.cluster.backups.jobs import Job
 from etcd_charm.cluster.interfaces.buckets import TERMS
-from etcd_charm.workload.backups import archive_service, schedule
-from etcd_charm.workload.engines.interface import Archiving
+from etcd_charm.workload.backups import archive_service, replaying, schedule
+from etcd_charm.workload.engines.install import install_own_build
+from etcd_charm.workload.engines.interface import Archiving, Replayed
 from etcd_charm.workload.machine import charm_metrics
 from etcd_charm.workload.machine.http_proxy import find_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcd_charm.workload.machine.state import StateStore
-from kvbackup.archiver.report import ArchiveReport
+from kvbackup.archiver.report import ArchiveReport, read_uploaded
 from kvbackup.storage.bucket import Bucket
 from kvbackup.storage.interface import Storage
+from kvclient.archive.stream import Part
 
 if TYPE_CHECKING:
     from kvbackup.storage.s3 import S3Storage
@@ -56,10 +58,12 @@ class LocalArchive:
     def end_archiver(self, unit: str, *, brings_rest: bool) -> None:
         archive_service.end(self._paths, unit, brings_rest=brings_rest)
 
-    def replay_changes(
-        self, archive: Path, changes: Path, arguments: Sequence[str]
-    ) -> tuple[Path, bool]:
-        return archive_service.replay(self._paths, archive, changes, arguments)
+    def read_uploaded(self, history: str) -> int:
+        return read_uploaded(self._paths.archive, history)
+
+    def replay_changes(self, archive: Path, parts: Iterable[Part], *, compacts: bool) -> Replayed:
+        build = install_own_build(self._paths)  # the member's engine may be older, or be etcd
+        return replaying.replay(build / "bin/python", archive, parts, compacts=compacts)
 
     def find_scheduled(self, unit: str, calendar: str, after_s: int) -> int | None:
         since_s = schedule.read_since(self._paths, unit)

@@ -4,22 +4,14 @@ The order has the bucket's keys and the proxy's password, so only root can read 
 """
 
 import contextlib
-import errno
 import hashlib
 import json
-import os
 import shutil
 import sys
-import tarfile
-from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from etcd_charm.cluster.conditions import Code
-from etcd_charm.cluster.errors import NeedsOperator
-from etcd_charm.workload.backups import room, snapshots
-from etcd_charm.workload.engines import install
 from etcd_charm.workload.engines.interface import Archiving
 from etcd_charm.workload.engines.service import is_enabled, is_stopped, keep_files, reload_units
 from etcd_charm.workload.machine import charm_metrics, host
@@ -27,16 +19,12 @@ from etcd_charm.workload.machine.http_proxy import find_proxy
 from etcd_charm.workload.machine.paths import Paths
 from etcdwire.changes.segments import SUFFIX
 from kvbackup.archiver.report import SPOOL, ArchiveReport, read_report
-from kvbackup.snapshot_files import DATABASE, V2_KEYS
 from kvbackup.storage.bucket import Bucket
 
 SERVICE: Final = "etcd-archive"
 ORDER: Final = "order.json"
 LATER_FIELDS: Final = ("branch", "cluster_id", "window_s")
 """They stand in the order's `reads`: after a rollback, an earlier charm fails on any other new key."""
-REPLAY_S: Final = 1800.0
-UNCHECKED: Final = "are of the same history could not be checked"
-"""From a warning of `snapshot replay`."""
 SILENT_S: Final = 180
 """Beyond the age of a segment. An archiver that works shows its progress each minute."""
 
@@ -138,48 +126,3 @@ def _render(paths: Paths, unit: str, *, collects: bool) -> str:
         f"Restart={restart}\nRestartSec=10\nNice=10\nNoNewPrivileges=true\n\n"
         "[Install]\nWantedBy=multi-user.target\n"
     )
-
-
-def replay(
-    paths: Paths, archive: Path, changes: Path, arguments: Sequence[str]
-) -> tuple[Path, bool]:
-    """Make a later snapshot from one and the changes after it; see `Workload.replay_changes`.
-
-    Raises:
-        NeedsOperator: the changes do not reach that far, something is damaged, or there is no room.
-    """
-    tool = paths.engine / "bin/raftkvctl"
-    if not tool.exists():  # the engine is etcd
-        install.install_engine(paths, None)
-    content = snapshots.unpack_content(archive, changes.parent, copies=1)
-    later = changes.parent / f"later-{DATABASE}"
-    command = [str(tool), "snapshot", "replay", str(content.database), str(later)]
-    command += ["--changes", str(changes), *arguments]
-    # Changes may be far larger than their segments, and than the snapshot.
-    room_bytes = max(0, shutil.disk_usage(changes).free - room.MEMBER_BYTES)
-    try:
-        said = host.run_program(
-            ["prlimit", f"--fsize={room_bytes}", *command],
-            timeout_s=REPLAY_S,
-            includes_stderr=True,
-        )
-    except host.ProgramFailed as error:
-        if os.strerror(errno.EFBIG) in str(error):
-            raise NeedsOperator(
-                Code.BACKUP_FAILING,
-                f"the snapshot with its changes needs more than {room_bytes >> 20} MiB on the disk of "
-                f"the data, where {room.MEMBER_BYTES >> 20} MiB have to stay for the member",
-            ) from error
-        raise NeedsOperator(
-            Code.BACKUP_FAILING, str(error).partition("Error: ")[2] or str(error)
-        ) from error
-    if content.database != archive:
-        content.database.unlink()  # a member is made from the result, and needs the room
-    if content.v2_keys is None:
-        return later, UNCHECKED in said
-    room.demand_room(changes, later.stat().st_size + content.v2_keys.stat().st_size)
-    joined = changes.parent / "later.tar"
-    with tarfile.open(joined, "w") as target:
-        target.add(later, arcname=DATABASE)
-        target.add(content.v2_keys, arcname=V2_KEYS)
-    return joined, UNCHECKED in said

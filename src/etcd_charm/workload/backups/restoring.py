@@ -23,6 +23,7 @@ from etcd_charm.cluster.errors import NeedsOperator, Retry
 from etcd_charm.cluster.facts import Access, RestoreState
 from etcd_charm.workload.admin import Admin, ask_revision, read_roles
 from etcd_charm.workload.backups import snapshots, v2_keys
+from etcd_charm.workload.backups.time_limits import extend_limit
 from etcd_charm.workload.certificates import issue_leaf
 from etcd_charm.workload.cluster_view import is_fence
 from etcd_charm.workload.engines.interface import (
@@ -294,6 +295,7 @@ def _run_member(
     machine: Machine, data: Path, wanted: Wanted, access: Access | None
 ) -> Iterator[tuple[str, ClientTLS, Proof]]:
     """Give the URL of a throw-away member once it leads, how to reach it, and what it says."""
+    wait_s = extend_limit(PROOF_WAIT_S, data)
     client_port, peer_port = find_ports(2)
     with tempfile.TemporaryDirectory(prefix=PROOF) as directory:
         security = _make_security(machine.paths, wanted, Path(directory))
@@ -321,7 +323,7 @@ def _run_member(
         log = Path(directory) / "log"
         problem = ""
         with host.run_beside(arguments, log, machine.engine.environment) as is_alive:
-            deadline_s = time.monotonic() + PROOF_WAIT_S
+            deadline_s = time.monotonic() + wait_s
             while is_alive() and time.monotonic() < deadline_s:
                 proof = _ask(client_url, tls)
                 problem = _keep_access(machine, client_url, access) if proof else ""

@@ -21,6 +21,7 @@ from typing import Any
 from etcd_charm.cluster.conditions import Code
 from etcd_charm.cluster.errors import NeedsOperator
 from etcd_charm.workload.backups import room
+from etcd_charm.workload.backups.time_limits import extend_limit
 from etcd_charm.workload.engines.interface import SnapshotEntry, SnapshotFile
 from etcd_charm.workload.machine import host
 from etcd_charm.workload.machine.paths import LOGIN_USER, SNAPSHOT_FOLDER
@@ -229,7 +230,10 @@ def read_revision(tool: Path, database: Path) -> int:
         host.ProgramFailed: with the tool's last line.
     """
     words = [str(tool), "snapshot", "status", str(database), "--write-out=json"]
-    found = json.loads(host.run_program(words, environment={"ETCDCTL_API": "3"}))
+    limit_s = extend_limit(host.PROGRAM_TIMEOUT_S, database)
+    found = json.loads(
+        host.run_program(words, timeout_s=limit_s, environment={"ETCDCTL_API": "3"})
+    )
     return int(found["revision"])
 
 

@@ -28,6 +28,7 @@ from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.admin import Admin
 from etcd_charm.workload.backups.damage import demand_whole
 from etcd_charm.workload.backups.snapshots import read_revision
+from etcd_charm.workload.backups.time_limits import extend_limit
 from etcd_charm.workload.backups.v2_keys import connect
 from etcd_charm.workload.engines import etcd_log, log_heads
 from etcd_charm.workload.engines.builds import (
@@ -358,7 +359,7 @@ class EtcdEngine(Engine):
         arguments = order.list_arguments(revision, can_bump=can_bump)
         host.run_program(
             [str(tool), "snapshot", "restore", *arguments],
-            timeout_s=RESTORE_TIMEOUT_S,
+            timeout_s=extend_limit(RESTORE_TIMEOUT_S, order.database),
             environment=environment,
         )
         if self._read_version() < (3, 5):

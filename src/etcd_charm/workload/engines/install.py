@@ -58,9 +58,7 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
         if not _is_installed(target):
             _install_unless_refused(bundle, target, paths.var / "engine-refused")
     else:
-        target = paths.engines / f"{FROM_CHARM}{_hash_names(paths.wheelhouse)}"
-        if not _is_installed(target):
-            _install_wheelhouse(paths.wheelhouse, target)
+        target = install_own_build(paths)
     Builds(paths.engines).stage(target)
     for command in COMMANDS:
         link = paths.commands / command
@@ -68,6 +66,14 @@ def install_engine(paths: Paths, bundle: Path | None) -> str:
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(paths.engine / "bin" / command)
     return read_version(target)
+
+
+def install_own_build(paths: Paths) -> Path:
+    """Install the engine that came with this charm, without staging it, and return its folder."""
+    target = paths.engines / f"{FROM_CHARM}{_hash_names(paths.wheelhouse)}"
+    if not _is_installed(target):
+        _install_wheelhouse(paths.wheelhouse, target)
+    return target
 
 
 def _is_installed(target: Path) -> bool:

@@ -202,6 +202,16 @@ class RestoreOrder:
 
 
 @frozen
+class Replayed:
+    """A snapshot with archived changes applied."""
+
+    snapshot: Path
+    revision: int
+    is_unchecked: bool = False
+    """Whether nothing showed that both are of one history."""
+
+
+@frozen
 class RestoreOptions:
     """What the operator asked for."""
 

@@ -9,6 +9,7 @@ from etcd_charm.cluster.facts import LogPosition
 from etcd_charm.cluster.identity import Identity
 from etcd_charm.cluster.settings import Settings
 from etcd_charm.workload.backups.snapshots import read_revision
+from etcd_charm.workload.backups.time_limits import extend_limit
 from etcd_charm.workload.engines import install, log_heads
 from etcd_charm.workload.engines.builds import COMPLETE_MARK, CURRENT, Builds
 from etcd_charm.workload.engines.interface import Engine, RestoreOrder, Supplies
@@ -86,7 +87,8 @@ class RaftkvEngine(Engine):
         tool = self._link / "bin/raftkvctl"
         arguments = order.list_arguments(read_revision(tool, order.database))
         host.run_program(
-            [str(tool), "snapshot", "restore", *arguments], timeout_s=RESTORE_TIMEOUT_S
+            [str(tool), "snapshot", "restore", *arguments],
+            timeout_s=extend_limit(RESTORE_TIMEOUT_S, order.database),
         )
 
     def read_identity(self, data: Path) -> Identity | None:

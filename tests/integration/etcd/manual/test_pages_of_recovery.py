@@ -12,6 +12,7 @@ from tests.integration.etcd.manual.reader import (
     SNAPSHOT,
     inject,
     list_units,
+    open_shell,
     remove,
     renumber,
     run_on_unit,
@@ -26,6 +27,7 @@ from tests.integration.etcd.stories import (
     reaches,
     wait_healthy,
 )
+from tests.integration.etcd.test_buckets import wait_for_app
 from tests.kit.bucket_server import find_own_address, serve_bucket
 from tests.kit.pages import EXAMPLE_TIME, Page, Shell, wait_next_second
 from tests.kit.waiting import wait_for
@@ -149,6 +151,27 @@ def test_back_up_to_s3_and_recover_to_a_point_in_time(juju, shell, keys, tmp_pat
         remove(juju, "s3-integrator")
     juju.config("etcd", reset="snapshot-key")
     wait_idle(juju)
+
+
+def recover_by_the_manual(juju, server, former):
+    """Called by `test_unattended_bucket`, which has a bucket whose model is destroyed."""
+    (folder := former / "new").mkdir()
+    for name in ("access.key", "secret.key", "snapshot.key"):
+        (former / name).rename(folder / name)
+    page = Page("docs/how-to/recover-a-lost-application.md", open_shell(folder, juju.model))
+    page.replace("https://s3.example.org", server.url)
+    for name in ("store-keys", "etcd-snapshots"):
+        page.replace(f"secret:<{name}>", page.run(f"add-secret {name}").strip())
+    page.run("juju integrate")
+    wait_for_app(juju, "etcd", "active", "verified snapshot")
+    listed = page.run("list-snapshots", shows="(this application)")
+    (lost,) = re.findall(r"repository=(\S+)\n", listed)
+    page.replace("prod-etcd-5d95dc27", lost)
+    page.run("restore repository=", shows="state: restored")
+    page.run("add-unit")
+    wait_healthy(juju, 3)
+    page.run("health")
+    page.end()
 
 
 def test_change_the_engine(juju, shell, keys, tmp_path):

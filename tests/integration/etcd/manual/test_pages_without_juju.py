@@ -15,7 +15,7 @@ import pytest
 
 from tests.integration.etcd.programs import find_program
 from tests.kit.authority import Authority
-from tests.kit.pages import EXAMPLE_TIME, ROOT, Page, Shell, read_blocks, wait_next_second
+from tests.kit.pages import ROOT, Page, Shell, read_blocks
 from tests.kit.waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
@@ -157,34 +157,35 @@ def test_back_up_and_restore(folder):
         page = Page("docs/how-to/back-up-without-juju.md", shell)
         page.replace("<one member>", "127.0.0.1:2379")
 
-        def write_until_archived(value: str) -> None:
-            before = set(folder.glob("changes/*.changes"))
+        page.replace("s3://backups", f"file://{folder}/backups")
+
+        def write_until_archived(
+            value: str, segments: str = "backups/etcd/changes/*/*.enc"
+        ) -> None:
+            before = set(folder.glob(segments))
 
             def is_archived() -> bool:
                 shell.run(f"raftkvctl put greeting {value}")
-                return set(folder.glob("changes/*.changes")) > before
+                return set(folder.glob(segments)) > before
 
             wait_for(is_archived, 60, "the write is archived")
 
         with open_daemon(network, folder, "raftkvd"):
             wait_serving(shell)
-            with open_daemon(network, folder, page.prepare("archive changes/")):
+            page.run("export")
+            with open_daemon(network, folder, page.prepare("archive s3://")):
                 write_until_archived("first")
-                page.run("snapshot save")
+                page.run("--recovery-window")
                 write_until_archived("hello")
-                page.replace(EXAMPLE_TIME, wait_next_second())
-                write_until_archived("mistake")
-                page.run("--verify")
+                page.run("snapshot list")
+                page.run("snapshot verify")
         page.run("snapshot restore")
         with open_daemon(network, folder, "raftkvd --name m1 --data-dir m1.new"):
             wait_serving(shell)
             assert shell.run("raftkvctl get greeting").stdout.split() == ["greeting", "hello"]
-            page.replace("s3://backups", f"file://{folder}/backups")
-            page.run("export")
-            with open_daemon(network, folder, page.prepare("archive s3://")):
-                page.run("--recovery-window")
-                page.run("snapshot list")
-                page.run("snapshot verify")
+            with open_daemon(network, folder, page.prepare("archive changes/")):
+                write_until_archived("plain", "changes/*.changes")
+                page.run("--verify")
         page.end()
 
 
