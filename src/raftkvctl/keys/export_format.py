@@ -9,6 +9,7 @@ version of the format can add one that changes a line's meaning.
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 import re
 from collections.abc import Iterator
@@ -20,6 +21,11 @@ READ_CHARS: Final = 1 << 16
 RECORD_CHARS_MAX: Final = 64 << 20
 """Well above the largest request that etcd recommends, 10 MiB, in base64."""
 _FIELDS: Final = frozenset({"key", "key_base64", "value", "value_base64", "leased"})
+_RESPONSE_FIELDS: Final = ("header", "kvs", "count", "more")
+_ROW_FIELDS: Final = frozenset(
+    {"key", "value", "lease", "create_revision", "mod_revision", "version"}
+)
+_USE_GET: Final = "give the whole output of `etcdctl get -w json`"
 _CONTROL: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 _SPACE: Final = re.compile(r"[ \t\r\n\ufeff]*")
 _RANGE_RESPONSE: Final = re.compile(r'\{\s*"(header|kvs|count|more)"')
@@ -33,6 +39,8 @@ class Record(NamedTuple):
     value: bytes
     is_leased: bool
     line: int
+    response: int = 0
+    """Which of the file's etcdctl responses has the key, from 1; 0 for a line of ``export``."""
 
 
 class FormatError(ValueError):
@@ -69,9 +77,10 @@ def read_records(source: TextIO) -> Iterator[Record]:
         FormatError: at the first malformed line.
     """
     scanner = _Scanner(source)
+    numbers = itertools.count(1)
     while scanner.peek():
         if scanner.matches(_RANGE_RESPONSE):
-            yield from _read_response(scanner)
+            yield from _read_response(scanner, next(numbers))
         else:
             line = scanner.line
             yield _parse_line(scanner.read_value(), line)
@@ -81,6 +90,8 @@ def _parse_line(fields: Any, line: int) -> Record:
     if not isinstance(fields, dict):
         raise FormatError(line, 'expected an object such as {"key": "a", "value": "b"}')
     if unknown := fields.keys() - _FIELDS:
+        if "mod_revision" in unknown:
+            raise FormatError(line, f'this is one item of "kvs": {_USE_GET}')
         known = ", ".join(sorted(_FIELDS))
         raise FormatError(line, f"unknown field {json.dumps(min(unknown))}: use {known}")
     is_leased = fields.get("leased", False)
@@ -119,22 +130,35 @@ def _check_key(key: bytes, line: int) -> bytes:
     return key
 
 
-def _read_response(scanner: _Scanner) -> Iterator[Record]:
+def _read_response(scanner: _Scanner, number: int) -> Iterator[Record]:
     """Read a RangeResponse, which has all keys on one line and omits empty values."""
+    fields: dict[str, Any] = {}
     for _ in scanner.read_items("{", "}"):
         name = scanner.read_value()
+        if name not in _RESPONSE_FIELDS:
+            raise FormatError(scanner.line, f"unknown field {json.dumps(name)}: {_USE_GET}")
         scanner.expect(":")
-        if name != "kvs":
-            if scanner.read_value() is True and name == "more":
-                raise FormatError(scanner.line, "keys are missing: run `get` without --limit")
-            continue
-        for _ in scanner.read_items("[", "]"):
-            line, row = scanner.line, scanner.read_value()
-            if not isinstance(row, dict):
-                raise FormatError(line, '"kvs" must be a list of objects')
-            key = _check_key(_decode_base64(row.get("key", ""), "key", line), line)
-            value = _decode_base64(row.get("value", ""), "value", line)
-            yield Record(key, value, row.get("lease", 0) not in (0, "0"), line)
+        fields[name] = None if name == "kvs" else scanner.read_value()
+        if name == "kvs":
+            for _ in scanner.read_items("[", "]"):
+                line = scanner.line
+                yield _parse_row(scanner.read_value(), line, number)
+    if "kvs" not in fields and fields.get("count", 0) not in (0, "0"):
+        raise FormatError(
+            scanner.line, "keys are counted but missing: run `get` without --count-only"
+        )
+    if fields.get("more") is True:
+        raise FormatError(scanner.line, "keys are missing: run `get` without --limit")
+
+
+def _parse_row(row: Any, line: int, response: int) -> Record:
+    if not isinstance(row, dict):
+        raise FormatError(line, '"kvs" must be a list of objects')
+    if unknown := row.keys() - _ROW_FIELDS:
+        raise FormatError(line, f'unknown field {json.dumps(min(unknown))} in "kvs": {_USE_GET}')
+    key = _check_key(_decode_base64(row.get("key", ""), "key", line), line)
+    value = _decode_base64(row.get("value", ""), "value", line)
+    return Record(key, value, row.get("lease", 0) not in (0, "0"), line, response)
 
 
 class _Scanner:

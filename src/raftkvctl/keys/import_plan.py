@@ -18,7 +18,7 @@ class ImportPlan:
         self._database.executescript(
             """
             PRAGMA journal_mode = OFF;
-            CREATE TABLE records (key BLOB PRIMARY KEY, value BLOB, is_leased, line);
+            CREATE TABLE records (key BLOB PRIMARY KEY, value BLOB, is_leased, line, response);
             CREATE TABLE writes (key BLOB, mod_revision);
             """
         )
@@ -33,7 +33,7 @@ class ImportPlan:
             FormatError: it is there with another value.
         """
         execute = self._database.execute
-        if execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?)", record).rowcount:
+        if execute("INSERT OR IGNORE INTO records VALUES (?, ?, ?, ?, ?)", record).rowcount:
             return True
         ((value, line),) = execute("SELECT value, line FROM records WHERE key = ?", (record.key,))
         if value != record.value:

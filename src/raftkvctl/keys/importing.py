@@ -24,6 +24,7 @@ from kvclient import Client, RequestError
 from raftkvctl import printing
 from raftkvctl.grammar import EXIT_ERROR, Commands
 from raftkvctl.keys.export_format import FormatError, Record, read_records
+from raftkvctl.keys.import_doubts import Doubts
 from raftkvctl.keys.import_plan import ImportPlan
 from raftkvctl.keys.mirror import TXN_OPERATIONS_MAX
 from raftkvctl.keys.requests import to_bytes
@@ -59,6 +60,11 @@ def add_commands(
         "--overwrite",
         action="store_true",
         help="overwrite existing keys that have a different value",
+    )
+    add(
+        "--erase-values",
+        action="store_true",
+        help="let --overwrite empty existing keys when etcdctl's output has no values",
     )
     add(
         "--ignore-lease",
@@ -115,6 +121,7 @@ class _Import:
         self._plan = plan
         self._arguments = arguments
         self._counts: Counter[str] = Counter()
+        self._doubts = Doubts()
         self._listed_count = 0
         self._written_count = 0
 
@@ -122,6 +129,8 @@ class _Import:
         arguments, counts = self._arguments, self._counts
         self._compare(self._load())
         self._summarise()
+        for warning in self._doubts.list_warnings():
+            print(f"Warning: {warning}", file=sys.stderr)
         total = counts["create"] + counts["change"]
         if arguments.dry_run or not total:
             return 0
@@ -146,6 +155,7 @@ class _Import:
         dest = prefix if arguments.dest_prefix is None else to_bytes(arguments.dest_prefix)
         with _open(arguments.file) as source:
             for record in with_progress(read_records(source), "keys read"):
+                self._doubts.note(record)
                 if not record.key.startswith(prefix):
                     self._counts["outside"] += 1
                 elif key := dest + record.key[len(prefix) :]:
@@ -174,7 +184,15 @@ class _Import:
             return "leased"
         if row is None:
             return "create"
-        return "change" if self._arguments.overwrite else "differs"
+        if not self._arguments.overwrite:
+            return "differs"
+        if self._doubts.may_lack_value(record) and not self._arguments.erase_values:
+            raise FormatError(
+                record.line,
+                f"the keys have no values, so --overwrite would empty {printing.quoted(record.key)}: "
+                "run `get` without --keys-only, or add --erase-values",
+            )
+        return "change"
 
     def _note(self, action: str, key: bytes) -> None:
         self._counts[action] += 1

@@ -93,6 +93,40 @@ def test_it_overwrites_only_when_told_to(client, ctl, file):
     assert read(client, b"app/") == ROWS
 
 
+def test_a_list_of_keys_erases_values_only_when_told_to(client, ctl, file):
+    whole = ctl("get", "app0", "-w", "json").out
+    file.write_text(whole + ctl("get", "app/", "--prefix", "--keys-only", "-w", "json").out)
+    refusal = ctl("import", file, "-y", "--overwrite", code=3).err
+    assert (
+        'would empty "app/text": run `get` without --keys-only, or add --erase-values' in refusal
+    )
+    assert read(client, b"app/") == ROWS
+    ctl("import", file, "-y", "--overwrite", "--erase-values")
+    assert read(client, b"app/") == dict.fromkeys(ROWS, b"")
+
+
+def test_an_empty_value_among_others_is_imported(client, ctl, file):
+    file.write_text(ctl("get", "app/", "--prefix", "-w", "json").out)
+    client.put("app/empty", "filled")
+    assert not ctl("import", file, "-y", "--overwrite", "--prefix=app/empty").err
+    assert read(client, b"app/") == ROWS
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ('{"key": "YXBwL2E=", "value": "MQ=="}', "look like base64"),
+        ('{"kvs": [{"key": "/app/key", "value": "true"}]}', "already decoded"),
+        ('{"kvs": [{"key": "YQ=="}]}', "--keys-only"),
+        ('{"header": {}}', "no keys"),
+    ],
+)
+def test_output_that_seems_filtered_gets_a_warning(ctl, file, text, warning):
+    assert not ctl("import", file, "--dry-run").err
+    file.write_text(text)
+    assert warning in ctl("import", file, "--dry-run").err
+
+
 def test_it_asks_and_keeps_what_others_write_meanwhile(client, ctl, file, monkeypatch):
     client.delete_prefix("app/")
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
