@@ -8,7 +8,6 @@ import os
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from functools import partial
 from typing import Any, cast
 
 from etcdwire.http import grpc
@@ -20,17 +19,11 @@ from kvclient.connections.connection import (
     READ_FIRST_S,
     lost_connection,
 )
-from kvclient.connections.endpoints import (
-    Address,
-    ask_places,
-    known_places,
-    parse_endpoint,
-)
+from kvclient.connections.endpoints import Address, look_up, parse_endpoint
 from kvclient.connections.places import Place, PlaceOrder
 from kvclient.connections.time_limits import within
 from kvclient.connections.waiting_line import WaitingLine
 from kvclient.coordination import forks
-from kvclient.coordination.own_threads import in_own_thread
 from kvclient.errors import KvClientError, Unavailable
 from kvclient.methods.answers import (
     ENDED_BY_ANSWER,
@@ -88,8 +81,8 @@ async def _find_places(address: Address) -> list[Place]:
 
     ``loop.getaddrinfo`` would wait for a thread of the loop's, also where nobody has to be asked.
     """
-    known = known_places(address)
-    return await in_own_thread(partial(ask_places, address)) if known is None else known
+    lookup = look_up(address)
+    return lookup.result() if lookup.done() else await asyncio.wrap_future(lookup)
 
 
 def _refused(error: OSError | asyncio.TimeoutError, endpoint: str) -> Unavailable:

@@ -10,12 +10,13 @@ from __future__ import annotations
 import contextlib
 import re
 import socket
-import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
+from concurrent import futures
 from typing import Final, TypeVar
 
 from etcdwire.data_classes import frozen
+from kvclient.connections.lookups import Lookup, make_finished, share_lookup
 from kvclient.connections.places import Place, PlaceOrder
 from kvclient.errors import EndpointError, Unavailable
 
@@ -174,35 +175,18 @@ def at_any_place(
 
 
 def _find_places(address: Address, timeout_s: float | None) -> list[Place]:
-    """Where a host is, but in time.
+    try:
+        return look_up(address).result(timeout_s)
+    except futures.TimeoutError:
+        raise OSError(f"no name server has said in time where {address.host} is") from None
 
-    ``socket.getaddrinfo`` waits for silent name servers for as long as the system is set up to: often
-    10 s for each.
-    """
+
+def look_up(address: Address) -> Lookup:
+    """Begin to find a host's addresses, without blocking."""
     known = known_places(address)
     if known is not None:
-        return known
-    if timeout_s is None:
-        return ask_places(address)
-    found: list[list[Place] | OSError] = []
-
-    def find() -> None:
-        try:
-            found.append(ask_places(address))
-        except OSError as error:
-            found.append(error)
-
-    thread = threading.Thread(target=find, name="kvclient-names", daemon=True)
-    try:
-        thread.start()
-    except RuntimeError:  # Python is ending and starts no threads any more
-        return ask_places(address)
-    thread.join(timeout_s)
-    if not found:
-        raise OSError(f"no name server has said in time where {address.host} is")
-    if isinstance(found[0], OSError):
-        raise found[0]
-    return found[0]
+        return make_finished(known)
+    return share_lookup((address.host, address.port), lambda: ask_places(address))
 
 
 def known_places(address: Address) -> list[Place] | None:

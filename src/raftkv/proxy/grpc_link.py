@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol, cast
 from urllib.parse import urlsplit
 
 from etcdwire.http.frames import ConnectionProtocolError
 from etcdwire.http.http2_client import ClientSession, ClientStream
+from raftkv.dialling import dial
 
 DIAL_S: Final = 2.0
 UNSENT_BYTES_MAX: Final = 16 << 20
@@ -77,13 +79,9 @@ class Link:
 
     async def _dial(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         is_tls = self._scheme == b"https"
+        connect = partial(self._loop.create_connection, lambda: _LinkProtocol(self))
         try:
-            await asyncio.wait_for(
-                self._loop.create_connection(
-                    lambda: _LinkProtocol(self), host, port, ssl=context if is_tls else None
-                ),
-                DIAL_S,
-            )
+            await asyncio.wait_for(dial(connect, host, port, context if is_tls else None), DIAL_S)
         except (OSError, asyncio.TimeoutError):
             self.lose(was_connected=False)
 

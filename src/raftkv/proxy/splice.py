@@ -10,6 +10,7 @@ import logging
 from functools import partial
 from typing import Final, cast
 
+from raftkv.dialling import dial
 from raftkv.proxy.directory import Directory
 
 DIAL_TIMEOUT_S: Final = 5.0
@@ -150,11 +151,9 @@ class Gateway:
         for position in range(len(endpoints)):
             endpoint = endpoints[(self._turn + position) % len(endpoints)]
             host, _, port = endpoint.rpartition(":")
-            make = partial(Outgoing, incoming)
+            connect = partial(self._loop.create_connection, partial(Outgoing, incoming))
             try:
-                await asyncio.wait_for(
-                    self._loop.create_connection(make, host.strip("[]"), int(port)), DIAL_TIMEOUT_S
-                )
+                await asyncio.wait_for(dial(connect, host.strip("[]"), int(port)), DIAL_TIMEOUT_S)
             except (OSError, asyncio.TimeoutError) as error:
                 _LOG.warning("cannot reach %s: %s", endpoint, str(error) or "no answer")
                 self._directory.note_failure(endpoint, self._loop.time())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol, cast
 from urllib.parse import urlsplit
 
@@ -18,6 +19,7 @@ from etcdwire.http.http1 import (
     find_head_end,
     read_response_head,
 )
+from raftkv.dialling import dial
 
 IDLE_PER_ENDPOINT: Final = 32
 """Connections kept for the next request; more are closed."""
@@ -104,11 +106,11 @@ class Upstream:
         is_tls = url.scheme == "https"
         try:
             await asyncio.wait_for(
-                self.loop.create_connection(
-                    lambda: connection,
+                dial(
+                    partial(self.loop.create_connection, lambda: connection),
                     url.hostname or "",
                     url.port or (443 if is_tls else 80),
-                    ssl=self._context if is_tls else None,
+                    self._context if is_tls else None,
                 ),
                 self.timeouts.dial_s or None,
             )

@@ -21,6 +21,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
+from raftkv.host_names import drop_slow_names, is_listed
 from raftkv.member_ids import cluster_id_of
 from raftkv.replica.members.forcing import read_membership
 from raftkv.server.disks.data_dir import Opened
@@ -137,10 +138,9 @@ def _check_own(config: Config, opened: Opened, membership: Membership) -> None:
     """
     if opened.member_id not in {*membership.members, *membership.removed}:
         return
-    addresses = set(config.advertise_peer)
     for member in membership.members.values():
-        is_meant = member.name == config.name and not addresses.isdisjoint(member.peer_urls)
-        if is_meant and member.member_id != opened.member_id:
+        is_namesake = member.name == config.name and member.member_id != opened.member_id
+        if is_namesake and any(is_listed(url, member.peer_urls) for url in config.advertise_peer):
             raise ConfigError(
                 f"--data-dir {config.data_dir} holds member {opened.member_id:x}, but --name "
                 f"{config.name} and {','.join(config.advertise_peer)} are those of member "
@@ -175,7 +175,7 @@ def _check_not_older(
 
 def _ask(members: Iterable[Member], context: ssl.SSLContext | None) -> list[_Asked]:
     """What those say who answer, all asked at once."""
-    urls = [url for member in members for url in member.peer_urls]
+    urls = drop_slow_names(url for member in members for url in member.peer_urls)
     if not urls:
         return []
 

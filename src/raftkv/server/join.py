@@ -12,6 +12,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
+from raftkv.host_names import drop_slow_names, is_listed
 from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
@@ -45,23 +46,23 @@ def ask_members(
     problem = ""
     for attempt in range(ATTEMPTS):
         found: list[tuple[str, Answer, Member]] = []
-        for url in others:
+        for url in drop_slow_names(others):
             try:
                 answer = fetch_members(url, context)
             except (OSError, ValueError, KeyError, http.client.HTTPException) as error:
                 problem = f"{url}: {error}"
                 continue
-            mine = [m for m in answer.members if set(m.peer_urls) & set(config.advertise_peer)]
-            if not mine:
+            mine = _find_own(answer.members, config.advertise_peer)
+            if mine is None:
                 problem = (
                     f"{url} knows no member with peer URL {','.join(config.advertise_peer)}: add "
                     "it first (raftkvctl member add)"
                 )
             elif any(answer.match_indexes.values()):  # only a leader has them
-                found = [(url, answer, mine[0])]
+                found = [(url, answer, mine)]
                 break
             else:
-                found.append((url, answer, mine[0]))
+                found.append((url, answer, mine))
         if found:
             url, answer, me = found[0]
             refuse_if_seen(me, url, answer)
@@ -70,6 +71,17 @@ def ask_members(
             _LOG.info("cannot join yet: %s", problem)
         time.sleep(RETRY_S)
     raise ConfigError(f"cannot join the cluster: {problem}")
+
+
+def _find_own(members: Sequence[Member], advertised: Sequence[str]) -> Member | None:
+    """Return the member with an advertised URL, or else the only one at such an address."""
+    for member in members:
+        if set(member.peer_urls) & set(advertised):
+            return member
+    urls = drop_slow_names(url for member in members for url in member.peer_urls)
+    aliases = {url for url in urls if is_listed(url, advertised)}
+    found = [member for member in members if aliases & set(member.peer_urls)]
+    return found[0] if len(found) == 1 else None
 
 
 def refuse_if_seen(known: Member, url: str, answer: Answer) -> None:

@@ -27,6 +27,7 @@ from raftkv.backend.index_building import prepare_index
 from raftkv.backend.schema import Table
 from raftkv.bbolt.errors import DamagedDatabaseError
 from raftkv.bbolt.reader import Database
+from raftkv.host_names import are_same_urls
 from raftkv.log.segment import sync_directory
 from raftkv.log.wal import Metadata, create_log
 from raftkv.member_ids import restored_cluster_id
@@ -124,10 +125,11 @@ def check_target(target: Target) -> tuple[ClusterId, MemberId, list[Member]]:
     mine = [m for m in members if m.name == target.name]
     if not mine:
         raise UsageError(f"--initial-cluster does not name {target.name!r}")
-    if set(mine[0].peer_urls) != set(target.advertise_peer_urls.split(",")):
+    if not are_same_urls(mine[0].peer_urls, target.advertise_peer_urls.split(",")):
         raise UsageError(
             f"--initial-cluster gives {target.name} the URLs {','.join(mine[0].peer_urls)}, but "
-            f"--initial-advertise-peer-urls is {target.advertise_peer_urls}: make them equal",
+            f"--initial-advertise-peer-urls is {target.advertise_peer_urls}: make them equal, "
+            "or use names that resolve to the same address",
         )
     demand_free(target.data_dir / "member", target.log_dir)
     return cluster_id, mine[0].member_id, members

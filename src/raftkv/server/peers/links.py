@@ -15,6 +15,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, Protocol, cast
 from urllib.parse import urlsplit
 
@@ -22,6 +23,7 @@ from etcdwire.own_services.samples import UNACKNOWLEDGED_MS
 from etcdwire.release import FULL_VERSION
 from raftkv.api.measures.counters import Metrics
 from raftkv.backend.pages import FORM
+from raftkv.dialling import dial
 from raftkv.raft.messages import Append, Commit, Heartbeat, Message
 from raftkv.replica.codecs.peer_messages import FrameReader, PeerProtocolError, encode_frame
 from raftkv.replica.members.levels import LEVEL
@@ -194,17 +196,16 @@ class PeerLink(asyncio.Protocol):
         url = urlsplit(self.url)
         try:
             await asyncio.wait_for(
-                self._loop.create_connection(
-                    lambda: self,
+                dial(
+                    partial(self._loop.create_connection, lambda: self),
                     url.hostname or "",
                     url.port or 0,
-                    ssl=self._context if url.scheme == "https" else None,
-                    server_hostname=PEER_SERVER_NAME if url.scheme == "https" else None,
+                    self._context if url.scheme == "https" else None,
+                    PEER_SERVER_NAME,
                 ),
                 CONNECT_TIMEOUT_S,
             )
         except (OSError, ValueError, asyncio.TimeoutError) as error:
-            # ValueError: no resolver is asked for a name such as 10.0.0..2.
             reason = str(error) or "timed out"
             self._say(f"cannot reach peer {self._member_id:x} at {url.geturl()}: {reason}")
             if self._is_broken and is_refusal(error):
@@ -677,7 +678,7 @@ class PeerConnection(asyncio.Protocol):
 def is_refusal(error: BaseException) -> bool:
     """Whether every address that was tried refused, so that the process has certainly ended.
 
-    For a name with several addresses asyncio puts all errors into the text of one.
+    For a name with several addresses ``dial`` puts all errors into the text of one.
     """
     if isinstance(error, ConnectionRefusedError):
         return True

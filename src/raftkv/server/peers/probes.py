@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 from urllib.parse import urlsplit
 
+from raftkv.dialling import dial
 from raftkv.server.trust.contexts import PEER_SERVER_NAME
 
 FIRST_PROBE_S: Final = 2.0
@@ -34,11 +35,12 @@ async def _probe(url: str, context: ssl.SSLContext | None) -> float:
     """Time one request, without the handshakes."""
     parts = urlsplit(url)
     is_tls = parts.scheme == "https"
-    reader, writer = await asyncio.open_connection(
-        parts.hostname,
-        parts.port,
-        ssl=context if is_tls else None,
-        server_hostname=PEER_SERVER_NAME if is_tls else None,
+    reader, writer = await dial(
+        asyncio.open_connection,
+        parts.hostname or "",
+        parts.port or 0,
+        context if is_tls else None,
+        PEER_SERVER_NAME,
     )
     try:
         began_s = time.monotonic()

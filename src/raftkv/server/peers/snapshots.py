@@ -25,6 +25,7 @@ from raftkv.backend import limits, schema
 from raftkv.backend.environment import Environment
 from raftkv.backend.errors import StorageError
 from raftkv.backend.schema import Table
+from raftkv.dialling import dial
 from raftkv.log.segment import sync_directory
 from raftkv.server.disks.snapshots.leftovers import INCOMING_PREFIX
 from raftkv.server.peers.links import PeerHost, hello
@@ -76,11 +77,12 @@ async def send_snapshot(
     """
     url = urlsplit(peer_url)
     reader, writer = await asyncio.wait_for(
-        asyncio.open_connection(
-            url.hostname,
-            url.port,
-            ssl=context if url.scheme == "https" else None,
-            server_hostname=PEER_SERVER_NAME if url.scheme == "https" else None,
+        dial(
+            asyncio.open_connection,
+            url.hostname or "",
+            url.port or 0,
+            context if url.scheme == "https" else None,
+            PEER_SERVER_NAME,
         ),
         CONNECT_TIMEOUT_S,
     )

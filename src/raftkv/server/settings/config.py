@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from etcdwire.data_classes import frozen
 from raftkv.auth.passwords import COST_MAX, COST_MIN
+from raftkv.host_names import are_same_urls
 from raftkv.member_ids import founding_member_id
 from raftkv.replica.members.membership import TEXT_BYTES_MAX
 from raftkv.replication.settings import FollowSettings
@@ -440,10 +441,11 @@ def _check_founding(config: Config, cluster: dict[str, tuple[str, ...]]) -> None
             f'couldn\'t find local name "{config.name}" in the initial cluster configuration: '
             f"--initial-cluster names {known}",
         )
-    if set(mine) != set(config.advertise_peer):
+    if not are_same_urls(mine, config.advertise_peer):
         raise ConfigError(
             f"--initial-cluster has {config.name}={','.join(mine)} but missing from "
-            f"--initial-advertise-peer-urls={','.join(config.advertise_peer)}: make them equal",
+            f"--initial-advertise-peer-urls={','.join(config.advertise_peer)}: make them equal, "
+            "or use names that resolve to the same address",
         )
 
 

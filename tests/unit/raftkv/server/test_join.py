@@ -74,3 +74,9 @@ def test_only_a_learner_may_begin_again_once_it_has_acknowledged_entries() -> No
     assert join([{**NEW, "matchIndex": 5, "isLearner": True}]) == 2
     with pytest.raises(ConfigError, match="already been bootstrapped"):
         join([{**NEW, "matchIndex": 5}])
+
+
+def test_a_member_may_have_been_added_under_another_name_for_its_address() -> None:
+    alias: Row = {"id": 7, "peerURLs": ["http://localhost:1"]}
+    assert join([FOLLOWER, alias]) == 7
+    assert join([alias, NEW]) == 2

@@ -1,0 +1,44 @@
+"""Outgoing connections of members and proxies.
+
+The event loop gets only addresses. It would look names up in four threads, which one slow name fills.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from raftkv.host_names import look_up_host
+
+T = TypeVar("T")
+
+
+async def dial(
+    connect: Callable[..., Awaitable[T]],
+    host: str,
+    port: int,
+    context: ssl.SSLContext | None = None,
+    server_name: str = "",
+) -> T:
+    """Try a host's addresses in turn. ``connect`` takes the arguments of ``asyncio.open_connection``.
+
+    Raises:
+        OSError: with the errors of all addresses in its text.
+    """
+    lookup = look_up_host(host, port)
+    places = lookup.result() if lookup.done() else await asyncio.wrap_future(lookup)
+    name = (server_name or host) if context else None
+    problems = []
+    for family, where in places:
+        has_interface = family == socket.AF_INET6 and where[3]
+        address = f"{where[0]}%{where[3]}" if has_interface else where[0]
+        try:
+            return await connect(address, port, ssl=context, server_hostname=name)
+        except OSError as error:
+            if len(places) == 1 or isinstance(error, ssl.SSLError):
+                raise
+            problems.append(str(error))
+    raise OSError(", ".join(dict.fromkeys(problems)))
