@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import urllib.request
 from collections import Counter
 from pathlib import Path
 
@@ -184,3 +185,52 @@ def test_a_large_value_is_cut_until_all_is_asked_for(client, page):
     assert len(page.text("#detail pre")) == 100_000
     page.click("#detail pre + button")
     page.expect("#detail pre", "xend")
+
+
+def test_the_open_key_follows_its_changes_and_keeps_what_the_user_chose(client, page):
+    client.put("k", "first")
+    page.visit("#key=k")
+    page.expect("#detail pre", "first")
+    page.click("#live")
+    client.put("k", "second")
+    page.expect("#detail pre", "second")
+    page.expect("#revisions", "Compare")
+    page.click("#revisions tr:last-child .revision")
+    page.expect("#revisions", str(client.put("k", "third")))
+    page.expect("#detail dl", "written 3 times")
+    assert page.text("#detail pre") == "first"
+    client.delete("k")
+    page.expect("#detail", "does not exist")
+
+
+def test_an_open_v2_key_follows_its_changes(cluster, page):
+    def write(value):
+        url = f"{cluster.endpoints[0]}/v2/keys/k?value={value}"
+        urllib.request.urlopen(urllib.request.Request(url, method="PUT")).close()
+
+    write("first")
+    page.visit("#api=v2&key=/k")
+    page.expect("#detail pre", "first")
+    page.click("#live")
+    for value in ("second", "third", "fourth"):
+        write(value)
+        page.expect("#detail pre", value)
+
+
+def test_the_v2_tab_says_that_v2_is_off(page, tmp_path):
+    with Cluster("raftkv", tmp_path, flags=["--enable-v2=false"]) as without:
+        page.open(f"{without.endpoints[0]}/dashboard#api=v2")
+        page.expect("#browser-note", "The v2 API is off")
+        page.open("about:blank")
+
+
+def test_a_link_scrolls_to_its_key(client, page):
+    for at in range(0, 500, 100):
+        client.txn(then=[put(f"app/{number:03}", "v") for number in range(at, at + 100)])
+    page.visit("#key=app/333")
+    is_visible = """(() => {
+        const row = document.querySelector('#keys [aria-current]'), box = row.getBoundingClientRect();
+        return document.elementFromPoint(box.x + 20, box.y + box.height / 2) === row;
+    })()"""
+    wait_for(lambda: page.evaluate(is_visible), WAIT_S, "the key's row is on the screen")
+    assert page.text("#keys [aria-current]") == "333"

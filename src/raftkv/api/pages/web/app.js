@@ -92,6 +92,7 @@ byId("login").addEventListener("submit", async (event) => {
     useToken(answer.token);
     event.target.reset();
     byId("login-error").textContent = "";
+    showAs("");
     await reload();
   } catch (error) {
     byId("login-error").textContent = error.message;

@@ -22,7 +22,8 @@ function listFacts(facts) {
 
 // A value or a difference, with buttons that choose the format.
 class Viewer {
-  constructor() {
+  constructor(format) {
+    this.format = format;
     this.title = make("span", "", { class: "note", id: "shown", role: "status" });
     this.text = make("pre", "", { tabindex: "0", "aria-labelledby": "shown" });
     this.all = makeButton("Show all", () => this.draw(Infinity));
@@ -69,8 +70,9 @@ class Viewer {
 
 // The revisions of a key, newest first. Each is read at the revision before the next newer one.
 class History {
-  constructor(latest, viewer) {
-    Object.assign(this, { viewer, rows: [], older: latest, chosen: latest });
+  // It keeps an older revision or a difference that the user has chosen in `former`.
+  constructor(latest, viewer, former) {
+    Object.assign(this, { viewer, latest, rows: [], older: latest, chosen: latest });
     this.body = make("tbody");
     this.note = make("p", "", { class: "note", id: "history-note" });
     this.more = makeButton("Show older revisions", () => this.load(), { id: "older", hidden: "" });
@@ -78,7 +80,8 @@ class History {
     head.insertRow().append(...["Revision", "Time written", "Size", "Difference"].map((text) => make("th", text)));
     table.append(head, this.body);
     this.parts = [make("h3", "History"), table, this.note, this.more];
-    this.choose(latest);
+    if (former && (former.other || former.chosen !== former.latest)) this.choose(former.chosen, former.other);
+    else this.choose(latest);
   }
 
   async load() {
@@ -121,7 +124,7 @@ class History {
   choose(row, other) {
     Object.assign(this, { chosen: row, other });
     if (other) {
-      const [older, newer] = this.rows.indexOf(row) > this.rows.indexOf(other) ? [row, other] : [other, row];
+      const [older, newer] = BigInt(row.mod_revision) < BigInt(other.mod_revision) ? [row, other] : [other, row];
       this.viewer.show(`Changes from revision ${older.mod_revision} to ${newer.mod_revision}`, valueOf(newer), valueOf(older));
     } else {
       this.viewer.show(`Value at revision ${row.mod_revision}`, valueOf(row));
@@ -133,9 +136,10 @@ class History {
   mark() {
     [...this.body.rows].forEach((line, at) => {
       const [revision, compare] = line.querySelectorAll("button");
-      revision.ariaPressed = String(this.rows[at] === this.chosen);
-      compare.ariaPressed = String(this.rows[at] === this.other);
-      compare.hidden = this.rows[at] === this.chosen;
+      const is = (row) => row?.mod_revision === this.rows[at].mod_revision;
+      revision.ariaPressed = String(is(this.chosen));
+      compare.ariaPressed = String(is(this.other));
+      compare.hidden = is(this.chosen);
       compare.title = `Compare with revision ${this.chosen.mod_revision}`;
     });
   }
@@ -164,11 +168,13 @@ async function followLease(element, id) {
   } while (element.isConnected);
 }
 
-export async function describeV3(key, link) {
+// Returns a view with the `parts` to show. That is `former`, an earlier view, if the key has not changed.
+export async function describeV3(key, link, former) {
   const title = make("h3");
   title.append(make("a", toLabel(key), { href: link, title: "Link to this key" }));
   const row = (await readRange({ key: btoa(key) })).kvs?.[0];
-  if (!row) return [title, make("p", "This key does not exist. If it was deleted, run raftkvctl history to see its earlier values.", { class: "note" })];
+  if (!row) return { parts: [title, make("p", "This key does not exist. If it was deleted, run raftkvctl history to see its earlier values.", { class: "note" })] };
+  if (row.mod_revision === former?.revision) return former;
   const lease = make("span", row.lease ? "…" : "none", { id: "lease" });
   if (row.lease) followLease(lease, row.lease);
   const facts = listFacts([
@@ -177,18 +183,19 @@ export async function describeV3(key, link) {
     ["Modified", `revision ${row.mod_revision} (written ${count(row.version, "time")})`],
     ["Lease", lease],
   ]);
-  const viewer = new Viewer();
-  const history = new History(row, viewer);
+  const viewer = new Viewer(former?.viewer?.format);
+  const history = new History(row, viewer, former?.history);
   history.load();
-  return [title, facts, ...viewer.parts, ...history.parts];
+  return { parts: [title, facts, ...viewer.parts, ...history.parts], revision: row.mod_revision, viewer, history };
 }
 
-export function describeV2(node, value) {
-  const viewer = new Viewer();
+export function describeV2(node, value, former) {
+  if (former?.viewer && node.modifiedIndex === former.revision) return former;
+  const viewer = new Viewer(former?.viewer?.format);
   viewer.show("", value);
   const facts = listFacts([
     ["Created", `index ${node.createdIndex}`], ["Modified", `index ${node.modifiedIndex}`],
     ["TTL", node.ttl ? `${node.ttl} s` : "none"],
   ]);
-  return [make("h3", node.key), facts, ...viewer.parts];
+  return { parts: [make("h3", node.key), facts, ...viewer.parts], revision: node.modifiedIndex, viewer };
 }

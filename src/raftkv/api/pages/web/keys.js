@@ -16,6 +16,7 @@ const tree = new Tree(linkTo, (error) => say(error.message, true));
 
 let place = readPlace();
 let isNewKey = true;
+let shown = null;
 // A response is dropped if a later request has been made.
 let lastList = 0;
 let lastDetail = 0;
@@ -35,14 +36,22 @@ export async function reload() {
   byId("where-label").textContent = isV2() ? "Directory" : "Prefix";
   if (document.activeElement !== byId("where")) byId("where").value = toLabel(place.prefix);
   tree.reveal(place.key);
-  await list();
-  await showKey();
+  shown = null;
+  await update();
+}
+
+// The key comes second, so that its row is there to scroll to.
+async function update() {
+  const number = ++lastList;
+  await list(number);
+  if (number === lastList) await showKey();
 }
 
 // Leave nothing of one user's keys for the next.
 export function clear() {
   lastList += 1;
   lastDetail += 1;
+  shown = null;
   byId("live").checked = false;
   followChanges();
   for (const id of ["keys", "detail", "events"]) byId(id).replaceChildren();
@@ -54,8 +63,7 @@ function say(text, isError = false) {
   note.className = isError ? "note error" : "note";
 }
 
-async function list() {
-  const number = ++lastList;
+async function list(number) {
   try {
     const { items, note } = await (isV2() ? listV2() : listV3());
     if (number !== lastList) return;
@@ -96,36 +104,41 @@ function markChosen() {
 
 async function showKey() {
   const number = ++lastDetail;
-  const parts = await describeKey().catch((error) => [make("p", error.message, { class: "note error" })]);
-  if (number !== lastDetail) return;
-  byId("detail").replaceChildren(...parts);
-  if (isNewKey && place.key) byId("detail").scrollIntoView({ block: "nearest" });
+  const view = await describeKey().catch((error) => ({ parts: [make("p", error.message, { class: "note error" })] }));
+  if (number !== lastDetail || view === shown) return;
+  shown = view;
+  const [detail, focused] = [byId("detail"), document.activeElement];
+  detail.replaceChildren(...view.parts);
+  if (!focused.isConnected) (byId(focused.id) ?? detail).focus({ preventScroll: true });
+  if (!isNewKey || !place.key || !detail.offsetParent) return; // it is hidden until the user logs in
+  byId("keys").querySelector("[aria-current]")?.scrollIntoView({ block: "nearest" });
+  detail.scrollIntoView({ block: "nearest" });
   isNewKey = false;
 }
 
 async function describeKey() {
-  if (!place.key) return [make("p", "Select a key to see its value.", { class: "note" })];
-  if (!isV2()) return describeV3(place.key, linkTo(place.key));
+  if (!place.key) return { parts: [make("p", "Select a key to see its value.", { class: "note" })] };
+  if (!isV2()) return describeV3(place.key, linkTo(place.key), shown);
   const { node } = await ask(pathV2(place.key));
-  return describeV2(node, fromText(node.value ?? ""));
+  return describeV2(node, fromText(node.value ?? ""), shown);
 }
 
 // One listing at a time, however fast the keys change.
-async function refreshList() {
+async function refresh() {
   isOutdated = true;
   if (isRefreshing) return;
   isRefreshing = true;
   while (isOutdated) {
     await new Promise((done) => setTimeout(done, REFRESH_MS));
     isOutdated = false;
-    await list();
+    await update();
   }
   isRefreshing = false;
 }
 
 function followChanges() {
   const target = isV2() ? pathV2(place.prefix) : prefixRange(place.prefix);
-  watch(byId("live").checked ? target : null, refreshList, (error) => say(error.message, true));
+  watch(byId("live").checked ? target : null, refresh, (error) => say(error.message, true));
 }
 
 function go(fields) {
@@ -143,6 +156,8 @@ addEventListener("hashchange", () => {
     followChanges();
   }
   isNewKey = true;
+  shown = null;
+  lastDetail += 1;
   if (isSameList && isListed) showKey();
   else reload();
 });

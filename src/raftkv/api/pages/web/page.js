@@ -28,10 +28,20 @@ export function headers(extra = {}) {
 }
 
 export async function ask(path, options = {}) {
-  const answer = await fetch(path, { ...options, headers: headers(options.headers) });
+  return readAnswer(await fetch(path, { ...options, headers: headers(options.headers) }));
+}
+
+function describeStatus({ status, url }) {
+  const api = status === 404 && new URL(url).pathname.split("/")[1];
+  if (api === "v2") return "The v2 API is off on this member. To use it, start raftkvd with --enable-v2.";
+  if (api === "v3") return "The JSON gateway is off on this member. To use it, start raftkvd with --enable-grpc-gateway.";
+  return `HTTP status ${status}`;
+}
+
+export async function readAnswer(answer) {
   const body = await answer.json().catch(() => ({}));
   if (!answer.ok) {
-    const error = new Error(body.message || body.error || `HTTP status ${answer.status}`);
+    const error = new Error(body.message || body.error || describeStatus(answer));
     error.status = answer.status;
     throw error;
   }

@@ -5,13 +5,17 @@ import { count, make, makeButton, readRange } from "./page.js";
 
 const PAGE_ROWS = 200;
 const PAGE_MS = 1000;
+const REVEAL_ROWS_MAX = 5000;
 
 // Lists one level from `start`, at one revision: { rows: [{ key, count }], next, total, revision }.
 //
 // It skips over large folders. Each response counts the keys from its start to the end of the level, so
 // the size of a skipped folder is the difference between two responses. Only folders have a count.
-async function listLevel(prefix, start, wanted, untilMs) {
+// It lists more rows than `wanted` to reach the key `target`.
+async function listLevel(prefix, start, wanted, untilMs, target) {
   const level = { rows: [], next: start };
+  const isTargetAhead = () => target.startsWith(prefix) && target >= level.next && level.rows.length < REVEAL_ROWS_MAX;
+  const isEnough = () => !isTargetAhead() && (level.rows.length >= wanted || performance.now() > untilMs);
   let skipped = null;
   for (;;) {
     const page = await readRange({
@@ -22,7 +26,7 @@ async function listLevel(prefix, start, wanted, untilMs) {
     level.total ??= remaining;
     if (skipped) skipped.count = skipped.remaining - remaining;
     if (!remaining) return { ...level, next: null };
-    if (skipped && (level.rows.length >= wanted || performance.now() > untilMs)) return level;
+    if (skipped && isEnough()) return level;
     page.kvs.forEach((kv, at) => {
       const key = atob(kv.key);
       const folder = key.slice(0, key.indexOf("/", prefix.length) + 1);
@@ -34,7 +38,7 @@ async function listLevel(prefix, start, wanted, untilMs) {
     const last = level.rows.at(-1);
     skipped = last.count ? last : null;
     level.next = skipped ? prefixEnd(last.key) : `${last.key}\0`;
-    if (!skipped && (level.rows.length >= wanted || performance.now() > untilMs)) return level;
+    if (!skipped && isEnough()) return level;
   }
 }
 
@@ -44,10 +48,12 @@ export class Tree {
     this.linkTo = linkTo;
     this.onError = onError;
     this.opened = new Map();
+    this.target = "";
   }
 
   // Opens the folders that lead to a key, at the next `list`.
   reveal(key) {
+    this.target = key;
     for (let at = key.indexOf("/"); at >= 0; at = key.indexOf("/", at + 1)) {
       const folder = key.slice(0, at + 1);
       if (!this.opened.has(folder)) this.opened.set(folder, 0);
@@ -58,7 +64,7 @@ export class Tree {
   async list(prefix, start = prefix) {
     const shown = this.opened.get(prefix) ?? 0;
     const isAgain = start === prefix && shown > 0;
-    const level = await listLevel(prefix, start, isAgain ? shown : PAGE_ROWS, isAgain ? Infinity : performance.now() + PAGE_MS);
+    const level = await listLevel(prefix, start, isAgain ? shown : PAGE_ROWS, isAgain ? Infinity : performance.now() + PAGE_MS, this.target);
     this.opened.set(prefix, level.rows.length + (start === prefix ? 0 : shown));
     const items = await Promise.all(level.rows.map((row) => this.makeItem(prefix, row)));
     if (level.next !== null) items.push(this.makeMore(prefix, level.next));

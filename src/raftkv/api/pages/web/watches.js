@@ -1,7 +1,7 @@
 // The key browser's live list of changes.
 
 import { toLabel } from "./bytes.js";
-import { POLL_MS, byId, headers, make } from "./page.js";
+import { POLL_MS, byId, headers, make, readAnswer } from "./page.js";
 
 const EVENTS_MAX = 200;
 const EVENT_CHARS = 300;
@@ -9,6 +9,7 @@ const EVENT_CHARS = 300;
 let current = null;
 
 // `target` is a v3 range or a v2 path. It replaces the former one; null only stops that.
+// `onChange` is also called whenever a watch begins, because keys may have changed before.
 export async function watch(target, onChange, onError) {
   current?.abort();
   const own = current = new AbortController();
@@ -33,6 +34,7 @@ function addEvent(text) {
 async function watchV3(range, signal, onChange) {
   const body = JSON.stringify({ create_request: range });
   const answer = await fetch("/v3/watch", { method: "POST", body, headers: headers(), signal });
+  if (!answer.ok) await readAnswer(answer);
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {
@@ -47,6 +49,7 @@ async function watchV3(range, signal, onChange) {
 function takeV3({ error, result }, onChange) {
   if (error) throw new Error(error.message);
   if (result.canceled) throw new Error(result.cancel_reason || "the watch was cancelled");
+  if (result.created) onChange();
   for (const { type, kv } of result.events || []) {
     const value = toLabel(atob(kv.value ?? "").slice(0, EVENT_CHARS));
     addEvent(`revision ${kv.mod_revision}: ${type === "DELETE" ? "deleted" : "put"} ${toLabel(atob(kv.key))} ${value}`);
@@ -56,8 +59,8 @@ function takeV3({ error, result }, onChange) {
 
 async function watchV2(path, signal, onChange) {
   const answer = await fetch(`${path}?wait=true&recursive=true`, { headers: headers(), signal });
-  const event = await answer.json();
-  if (!answer.ok) throw new Error(event.message);
+  if (answer.ok) onChange();
+  const event = await readAnswer(answer);
   addEvent(`index ${event.node.modifiedIndex}: ${event.action} ${event.node.key} ${event.node.value ?? ""}`);
   onChange();
 }
