@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.server.settings.config import check
+from raftkv.server.settings.flags import read
 from tests.integration.etcd.programs import find_program
 from tests.kit.authority import Authority
 from tests.kit.pages import ROOT, Page, Shell, read_blocks
@@ -109,32 +111,84 @@ def test_use_the_python_client(folder):
             assert done.stdout.split() == re.findall(r"print\(.*  # (.*)", program)
 
 
+class Machine:
+    """A folder that stands for a machine's root. Its services run without systemd, as this user."""
+
+    def __init__(self, folder: Path, name: str) -> None:
+        self.root = folder / name
+        self.units = self.root / "etc/systemd/system"
+        self.units.mkdir(parents=True)
+        (self.root / "var/lib/raftkv-backup").mkdir(parents=True)
+
+    def relocate(self, text: str) -> str:
+        text = re.sub(r"/etc/|/var/lib/", lambda found: f"{self.root}{found[0]}", text)
+        return text.replace("/opt/raftkv", f"{self.root.parent}/opt").replace(" -g raftkv", "")
+
+    def install(self, shell: Shell, commands: list[str]) -> None:
+        done = shell.run(self.relocate(" && ".join(commands)))
+        assert done.returncode == 0, done.stdout
+        for path in self.root.glob("etc/**/*.*"):
+            if path.suffix in (".service", ".yml", ".env"):
+                path.write_text(self.relocate(path.read_text()))
+            if path.suffix in (".key", ".env"):
+                assert path.stat().st_mode & 0o007 == 0, path
+
+    def read_command(self, service: str) -> str:
+        settings = dict(re.findall(r"(?m)^(\w+)=(.*)", (self.units / service).read_text()))
+        script = f". {settings.get('EnvironmentFile', os.devnull)}; exec {settings['ExecStart']}"
+        return shlex.join(["env", "-i", "sh", "-ac", script])
+
+
 def test_run_raftkvd_and_recover_from_lost_quorum(folder):
+    (folder / "systemd").symlink_to(ROOT / "systemd")
+    machines = {number: Machine(folder, f"m{number}") for number in (1, 2, 3, 4)}
+    first = machines[1]
     with open_network() as network, ExitStack() as stack:
         page = Page("docs/how-to/run-raftkvd-without-juju.md", Shell(folder, {}))
         page.replace("/opt/raftkv", str(folder / "opt"))
         page.replace("pip install .", f"pip install {ROOT}")
-        page.replace("/var/lib/raftkv", "m1.data")
+        page.replace("/var/lib/", first.relocate("/var/lib/"))
         page.run("pip install")
+        page.skip("useradd", "it would change this machine")
         shell = Shell(folder, {}, network)
         page.use(shell)
-        page.run("for pair in")
-        template, _, founders = page.prepare("raftkvd --name m1").partition("--initial-cluster ")
+        page.run("export CLUSTER")
+        strict = "openssl verify -x509_strict -CAfile"  # as Python 3.13 checks them
+        assert shell.run(f"{strict} ca.crt m1.crt admin.crt").returncode == 0
+        assert shell.run(f"{strict} peer-ca.crt peer-m1.crt").returncode == 0
+        assert shell.run(f"{strict} peer-ca.crt admin.crt").returncode != 0
+        steps = [
+            page.prepare(word) for word in ("install", "install", "install", "sed", "install")
+        ]
+        service, timer = page.prepare("systemctl enable").split()[-2:]
 
-        def start(number: int, flags: str) -> subprocess.Popen[bytes]:
-            own = template.replace("m1", f"m{number}").replace("10.0.0.1", f"10.0.0.{number}")
-            return stack.enter_context(open_daemon(network, folder, f"opt/bin/{own} {flags}"))
+        def start(machine: Machine) -> subprocess.Popen[bytes]:
+            return stack.enter_context(open_daemon(network, folder, machine.read_command(service)))
 
-        members = [start(number, f"--initial-cluster {founders}") for number in (1, 2, 3)]
+        def set_up(number: int, variables: str = "") -> subprocess.Popen[bytes]:
+            own = f"export NAME=m{number} ADDRESS=10.0.0.{number} {variables}"
+            machines[number].install(shell, [own, *steps])
+            return start(machines[number])
+
+        members = [set_up(number) for number in (3, 2, 1)]
+        verified = shell.run(f"systemd-analyze verify {first.units}/{{*.service,{timer}}}")
+        assert verified.returncode == 0, verified.stdout
+        assert "raftkv" not in verified.stdout
+        settings = first.root / "etc/raftkv/raftkvd.yml"
+        assert check(read([f"--config-file={settings}"], {})).compaction_retention == 3_600_000
         page.run("ETCDCTL_CACERT")
         wait_serving(shell)
         assert page.run("endpoint health").count("is healthy") == 3
+        page.run("auth enable")
+        saved = shell.run(first.read_command(page.prepare("systemctl start").split()[-1]))
+        assert saved.returncode == 0, saved.stdout
+        page.run("snapshot verify")
         page.replace("<old id>", re.findall(r"(\w+), started, m3", page.run("member list"))[0])
         page.run("member remove")
-        members.pop().wait(timeout=60)
+        members.pop(0).wait(timeout=60)
         (cluster,) = re.findall(r'ETCD_INITIAL_CLUSTER="(.*)"', page.run("member add"))
         page.end()
-        members.append(start(4, f"--initial-cluster {cluster} --initial-cluster-state existing"))
+        members.append(set_up(4, f"CLUSTER={cluster} STATE=existing"))
         wait_serving(shell, "--endpoints https://10.0.0.4:2379")
 
         shell.run("raftkvctl put greeting hello")
@@ -142,9 +196,11 @@ def test_run_raftkvd_and_recover_from_lost_quorum(folder):
             member.kill()
             member.wait()
         page = Page("docs/how-to/recover-without-juju.md", shell)
-        page.replace("/var/lib/raftkv", "m1.data")
+        page.replace("/var/lib/", first.relocate("/var/lib/"))
         page.run("inspect", shows="lastTerm")
-        start(1, page.prepare("--force-new-cluster").removeprefix("raftkvd <usual flags>"))
+        flag = page.prepare("--force-new-cluster").removeprefix("raftkvd <usual flags> --")
+        settings.write_text(f"{settings.read_text()}{flag}: true\n")
+        start(first)
         wait_serving(shell, "--endpoints https://10.0.0.1:2379")
         assert page.run("member list").count("started") == 1
         page.leave("test_unattended_bucket restores the charm's bucket")
