@@ -39,6 +39,7 @@ from raftkv.server.process.notify import (
     notify_systemd,
     start_logging,
 )
+from raftkv.server.process.standard_error import print_last_line
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.protocols.http2_codec import Http2Codec
@@ -117,7 +118,7 @@ def run(arguments: Sequence[str], heed_hang_up: Callable[[], object] = int) -> i
     except KeyboardInterrupt:
         return 130
     except (ConfigError, BackendError, LogError, OSError) as error:
-        print(f"raftkvd: {error}", file=sys.stderr)
+        print_last_line(f"raftkvd: {error}")
         return 1
 
 

@@ -10,6 +10,7 @@ from raftkv.api.services import new_method_counters
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.step import Replica
 from raftkv.server.disks.data_dir import Opened
+from raftkv.server.process.standard_error import DroppedLines
 from raftkv.server.settings.config import Config
 
 
@@ -33,6 +34,7 @@ def make_metrics(config: Config, opened: Opened) -> Metrics:
     return Metrics(
         new_method_counters(are_timed=config.times_calls),
         count_log_bytes=lambda: wal.written_bytes,
+        count_dropped_lines=lambda: DroppedLines.count,
         started_s=time.time(),
         slow_turn_s=config.slow_turn_s,
     )

@@ -302,6 +302,7 @@ class Metrics:
     """The same of worker processes, since the last sample."""
     workers_lost: int = 0
     processes: Processes = field(default_factory=Processes)
+    count_dropped_lines: Callable[[], int] = field(default_factory=lambda: int)
 
     def note_turn(self, seconds: float) -> None:
         """The loop was busy with one turn for so long."""

@@ -238,6 +238,12 @@ FIGURES: Final = (
         lambda h: sum(method.sent_bytes for method in h.metrics.methods.values()),
     ),
     Figure(
+        "raftkv_stderr_dropped_lines_total",
+        "counter",
+        "Log lines dropped because standard error was not read, including the workers'.",
+        lambda h: h.metrics.count_dropped_lines(),
+    ),
+    Figure(
         "raftkv_log_start_index",
         "gauge",
         "The last entry that the log no longer holds: who lacks it is sent a snapshot.",

@@ -5,11 +5,14 @@ from __future__ import annotations
 import logging
 import os
 import socket
+import stat
 import sys
 import time
+import traceback
 from typing import Final
 
 from raftkv.replica.state.standby import StandbyState, describe
+from raftkv.server.process.standard_error import QueuedHandler, print_last_line
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warn": 30, "error": 40, "panic": 50, "fatal": 50}
 _LOG: Final = logging.getLogger("raftkv")
@@ -17,10 +20,19 @@ _LOG: Final = logging.getLogger("raftkv")
 
 def start_logging(level: str) -> None:
     """Log to standard error from this level on. Times are UTC, as in all commands."""
+    if logging.root.handlers or sys.stderr is None:
+        return
     formatter = logging.Formatter("%(asctime)sZ %(levelname)s %(name)s: %(message)s")
     formatter.converter = time.gmtime
     formatter.default_msec_format = "%s.%03d"
-    handler = logging.StreamHandler(sys.stderr)
+    handler: logging.Handler
+    if stat.S_ISREG(os.fstat(2).st_mode):  # a file waits for no reader
+        handler = logging.StreamHandler(sys.stderr)
+    else:
+        handler = QueuedHandler(2)
+        sys.excepthook = lambda _, error, __: print_last_line(
+            "".join(traceback.format_exception(error)).rstrip()
+        )
     handler.setFormatter(formatter)
     logging.basicConfig(level=_LEVELS[level], handlers=[handler])
 

@@ -13,7 +13,6 @@ import random
 import signal
 import socket
 import ssl
-import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -37,6 +36,7 @@ from raftkv.proxy.reverse import ReverseProxy
 from raftkv.proxy.upstream import Timeouts, Upstream
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.notify import notify_systemd, start_logging
+from raftkv.server.process.standard_error import print_last_line
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_carrier import PlainReply
 from raftkv.server.protocols.http2_codec import Http2Codec
@@ -90,7 +90,7 @@ def run_grpc_proxy(arguments: Sequence[str]) -> int:
     try:
         _run(read_options(arguments))
     except ConfigError as error:
-        print(f"raftkvd: {error}", file=sys.stderr)
+        print_last_line(f"raftkvd: {error}")
         return 1
     return 0
 

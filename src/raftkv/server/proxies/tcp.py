@@ -7,7 +7,6 @@ import asyncio
 import logging
 import random
 import signal
-import sys
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlsplit
@@ -16,6 +15,7 @@ from raftkv.proxy.directory import Directory
 from raftkv.proxy.splice import Gateway, Incoming
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.notify import notify_systemd, start_logging
+from raftkv.server.process.standard_error import print_last_line
 from raftkv.server.proxies.command_line import put_command_first
 from raftkv.server.settings.config import parse_url
 from raftkv.server.settings.flags import ConfigError, parse_duration_s
@@ -48,7 +48,7 @@ def run_gateway(arguments: Sequence[str]) -> int:
         url = parse_url(f"http://{options.listen_addr}", "--listen-addr")
         bound = with_both_families([Bound("gateway", url, one) for one in bind(url)])
     except ConfigError as error:
-        print(f"raftkvd: {error}", file=sys.stderr)
+        print_last_line(f"raftkvd: {error}")
         return 1
     directory = Directory(retry_s, random.Random())  # noqa: S311 - only an order
     directory.replace(endpoints)

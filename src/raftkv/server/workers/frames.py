@@ -39,7 +39,7 @@ REQUEST: Final = 7
 TAKEN: Final = 8
 """The client has taken so many bytes of an answer in pieces."""
 TRAFFIC: Final = 9
-"""Bytes received and sent since the last such frame."""
+"""Bytes received and sent, and log lines dropped, since the last such frame."""
 READY: Final = 10
 """Connections may be handed over."""
 PUTS: Final = 11

@@ -16,6 +16,7 @@ from raftkv.api.dispatch import Dispatcher, Metadata
 from raftkv.api.host import Host
 from raftkv.api.services import UNARY_BY_PATH
 from raftkv.server.process.python import list_module_command
+from raftkv.server.process.standard_error import DroppedLines
 from raftkv.server.process.throttle import Throttle
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.connection import AcceptMetrics, Plane
@@ -223,7 +224,8 @@ class _Worker:
         elif kind == f.OPENED:
             self._open(connection, *f.load_values(body))
         elif kind == f.TRAFFIC:
-            received, sent = f.load_values(body)
+            received, sent, dropped_lines = f.load_values(body)
+            DroppedLines.count += dropped_lines
             metrics = self._pool.host.metrics
             metrics.received_bytes += received
             metrics.sent_bytes += sent

@@ -20,6 +20,7 @@ from etcdwire.hot import HeaderEncoder, encode_field
 from raftkv.server.process.event_loop import new_event_loop
 from raftkv.server.process.garbage import start_collecting
 from raftkv.server.process.notify import start_logging
+from raftkv.server.process.standard_error import DroppedLines
 from raftkv.server.protocols.http2_codec import Http2Codec
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.accepting import Handshakes
@@ -78,7 +79,7 @@ class _Worker:
         self._listeners: list[Callable[[socket.socket], None]] = []
         self._handshakes: list[Handshakes] = []
         self._settings: WorkerSettings
-        self._reported = (0, 0)
+        self._reported = (0, 0, 0)
         self._has_heard = False
         self._silent_intervals = 0
         self._connecting: set[asyncio.Task[object]] = set()
@@ -213,10 +214,9 @@ class _Worker:
     def _report_traffic(self) -> None:
         received = sum(group.traffic.received_bytes for group in self._groups)
         sent = sum(group.traffic.sent_bytes for group in self._groups)
-        before = self._reported
-        if (received, sent) != before:
-            self._reported = received, sent
-            changes = received - before[0], sent - before[1]
+        before, self._reported = self._reported, (received, sent, DroppedLines.count)
+        if self._reported != before:
+            changes = (now - then for now, then in zip(self._reported, before, strict=True))
             self._link.send(f.pack_values(f.TRAFFIC, 0, 0, *changes))
 
     def _report_strain(self, due_s: float, reported: int) -> None:

@@ -37,3 +37,21 @@ def test_python_cpu_count_overrides_the_cores(monkeypatch: pytest.MonkeyPatch) -
     detected = count_cores()
     monkeypatch.setenv("PYTHON_CPU_COUNT", str(detected + 5))
     assert count_cores() == detected + 5
+
+
+@pytest.mark.parametrize(
+    ("group", "files", "cores"),
+    [
+        ("0::/a/b", {"a/b/cpu.max": "350 100"}, 3),
+        ("0::/a/b", {"a/b/cpu.max": "max 100", "a/cpu.max": "50 100"}, 1),
+        ("1:cpu,cpuacct:/a", {"cpu/cpu.cfs_quota_us": "200", "cpu/cpu.cfs_period_us": "100"}, 2),
+        ("1:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100"}, 16),
+    ],
+)
+def test_quotas_of_nested_groups_and_of_version_1(tmp_path, monkeypatch, group, files, cores):
+    monkeypatch.delenv("PYTHON_CPU_COUNT", raising=False)
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16))
+    for name, text in {**files, "groups": group}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert count_cores(tmp_path / "cpu.max", tmp_path / "groups") == cores
