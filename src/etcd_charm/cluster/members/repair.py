@@ -58,14 +58,14 @@ def find_damage(facts: Facts) -> Damage | None:
     engine, view, own = facts.engine, facts.view, facts.member
     if engine.data is DataState.DAMAGED:
         return engine.damage
+    if engine.data is DataState.NEW and own is not None and own.name:
+        return Damage(Cause.EMPTY)
     if view is None or not view.has_quorum:
         return None
     if _is_replaced(facts, view):
         return Damage(Cause.OUTDATED, "the cluster has removed the member that wrote it")
     if own is None:
         return None
-    if engine.data is DataState.NEW and own.name:
-        return Damage(Cause.EMPTY)
     is_outvoted = engine.data is DataState.OURS and own.member_id in facts.diverged
     if is_outvoted and has_healthy_majority(facts, view):
         return Damage(Cause.DIVERGED, "check-consistency found another hash on a majority")
