@@ -98,7 +98,8 @@ class KeyFiles:
         answered = [one for one in requests if related is not None and one == related.request]
         is_answered = bool(answered) and answered == requests[:1]
         is_due = is_answered and related is not None and _is_due(related, now)
-        is_current = bool(requests) and is_request_for(requests[0], names)
+        has_key = any(map(read_text, (self._paths.server_key, self._paths.former_server_key)))
+        is_current = has_key and bool(requests) and is_request_for(requests[0], names)
         is_signable = is_answered or (is_current and is_rsa_request(requests[0]))
         if not (is_current and is_signable) or self._renews or is_due:
             key = read_text(self._paths.server_key) or make_key(is_rsa=True)

@@ -623,3 +623,11 @@ def test_storage_that_is_too_small_is_told_the_size_with_its_reserve(paths, tmp_
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=110 << 20))
     with pytest.raises(NeedsOperator, match="has 110 MiB free and the data needs 120 MiB"):
         data.check_target(tmp_path / "storage")
+
+
+def test_a_request_whose_key_is_lost_is_made_again(paths, authorities):
+    wanted, now = make_wanted(authorities, wants_request=True), dt.datetime.now(dt.timezone.utc)
+    (first,) = KeyFiles(paths).keep_requests(wanted, now)
+    paths.server_key.write_text("")
+    assert KeyFiles(paths).keep_requests(wanted, now)[0] != first
+    assert paths.server_key.read_text()
