@@ -2,6 +2,7 @@
 
 from reference_markdown import render_table
 
+from etcd_charm.cluster.code_aliases import ALIASES
 from etcd_charm.cluster.conditions import Code, Level
 
 
@@ -10,10 +11,14 @@ def render() -> dict[str, str]:
     parts = []
     for level in Level:
         codes = [code for code in Code if code.level is level]
-        rows = [(f"`{code}`", code.meaning, _render_remedy(code)) for code in codes]
+        rows = [(_render_code(code), code.meaning, _render_remedy(code)) for code in codes]
         table = render_table(("Code", "Meaning", "What to do"), rows)
         parts.append(f"## {level.value.capitalize()}\n\n{table}")
     return {"statuses": "\n\n".join(parts)}
+
+
+def _render_code(code: Code) -> str:
+    return f"`{code}` (alias `{ALIASES[code]}`)" if code in ALIASES else f"`{code}`"
 
 
 def _render_remedy(code: Code) -> str:

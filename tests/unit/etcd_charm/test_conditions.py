@@ -1,11 +1,17 @@
 """Conditions: how they become a status, a timer, and the answer of `status-detail`."""
 
 import json
+import runpy
 
+import pytest
+
+from etcd_charm.cluster.code_aliases import ALIASES
 from etcd_charm.cluster.conditions import RECHECK_S, Code, Level, render
 from etcd_charm.cluster.disk import Disk
+from etcd_charm.cluster.facts import DataState
 from etcd_charm.cluster.schedule import choose_wake
 from etcd_charm.cluster.steps import Waiting, WokenBy
+from tests.kit.releases import RELEASES, unpack_release
 from tests.unit.etcd_charm.test_reconcile_hooks import change
 
 HEALTHY = Code.HEALTHY.report("cluster is healthy")
@@ -54,3 +60,22 @@ def test_status_detail_lists_all_conditions_with_remedies(bench):
     assert {row["code"] for row in rows["app"]} == {"writes-fail", "wrong-option"}
     assert all(row["remedy"] for row in rows["unit"])
     assert results["unit"].startswith("blocked [disk-full] data disk full: 0 MiB free\n  Free")
+
+
+def test_status_detail_lists_the_earlier_code_as_an_alias(bench):
+    b = bench()
+    state = b.found()
+    b.engine.data, b.engine.is_running = DataState.NEW, False
+    b.run(b.context.on.action("status-detail"), state)
+    row, alias = json.loads(b.context.action_results["json"])["unit"]
+    assert alias == {**row, "code": "data-lost", "alias-of": "bootstrap-lost"}
+    assert "blocked [data-lost] " in b.context.action_results["unit"]
+
+
+@pytest.mark.parametrize("release", RELEASES[RELEASES.index("6cec0a17") :])
+def test_every_released_code_still_exists(release, tmp_path):
+    file = "src/etcd_charm/cluster/conditions.py"
+    if not unpack_release(release, tmp_path, file):
+        pytest.skip(f"this clone has no commit {release}")
+    released = set(map(str, runpy.run_path(str(tmp_path / file))["Code"]))
+    assert released <= {*map(str, Code), *ALIASES.values()}

@@ -1,10 +1,12 @@
 """Actions that report the state of the unit and the cluster."""
 
 import json
+from collections.abc import Sequence
 
 import ops
 
 from etcd_charm.cluster import status
+from etcd_charm.cluster.code_aliases import ALIASES
 from etcd_charm.cluster.conditions import Condition, Level
 from etcd_charm.cluster.facts import name_member
 from etcd_charm.cluster.plan import decide
@@ -41,12 +43,18 @@ def list_conditions(context: ActionContext, event: ops.ActionEvent) -> None:
     reports = {"unit": reconciler.describe()}
     if context.charm.unit.is_leader() and (whole := reconciler.describe_app()):
         reports["app"] = whole
-    rows = {
-        scope: [_describe_condition(condition) for condition in report.conditions]
-        for scope, report in reports.items()
-    }
+    rows = {scope: _list_rows(report.conditions) for scope, report in reports.items()}
     texts = {scope: "\n".join(map(_format_condition, rows[scope])) for scope in rows}
     event.set_results({**texts, "json": json.dumps(rows)})
+
+
+def _list_rows(conditions: Sequence[Condition]) -> list[dict[str, str]]:
+    aliases = [
+        _describe_condition(one) | {"code": ALIASES[one.code], "alias-of": str(one.code)}
+        for one in conditions
+        if one.code in ALIASES
+    ]
+    return [*map(_describe_condition, conditions), *aliases]
 
 
 def _describe_condition(condition: Condition) -> dict[str, str]:
@@ -60,4 +68,6 @@ def _describe_condition(condition: Condition) -> dict[str, str]:
 
 def _format_condition(row: dict[str, str]) -> str:
     line = f"{row['level']} [{row['code']}] {row['message']}"
+    if "alias-of" in row:
+        return f"{line}\n  An alias of {row['alias-of']}."
     return f"{line}\n  {row['remedy']}" if row["remedy"] else line
