@@ -31,6 +31,7 @@ from kvclient.coordination.recipes import (
     Succession,
     find_leader,
     name_leader,
+    warn_release_ignored,
     warn_still_held,
     write_guarded,
 )
@@ -348,6 +349,8 @@ class AsyncLock(_Candidate):
             has_failed = inspect.getcoroutinestate(self._attempts[caller]) == inspect.CORO_CLOSED
             if has_failed and not self._turn.is_held_by(caller):
                 del self._attempts[caller]
+                if self.fencing_token:
+                    warn_release_ignored(self.key)
                 return
         await self._leave()
 

@@ -33,6 +33,7 @@ from kvclient.coordination.recipes import (
     ask_who_is_before,
     find_leader,
     name_leader,
+    warn_release_ignored,
     warn_still_held,
     write_guarded,
 )
@@ -282,6 +283,8 @@ class Lock(_Candidate):
         """
         if not self._failed.pop() or self._turn.is_own:
             self._leave()
+        elif self.fencing_token:
+            warn_release_ignored(self.key)
 
     def __enter__(self) -> Lock:  # noqa: PYI034 - Self needs Python 3.11
         was_held = self._turn.is_own

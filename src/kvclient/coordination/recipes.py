@@ -43,6 +43,15 @@ class Predecessor:
     """A watch of the key from there on misses nothing."""
 
 
+def warn_release_ignored(key: bytes) -> None:
+    """A caller whose ``acquire`` failed has released a lock that another thread or task holds."""
+    logging.getLogger("kvclient").warning(
+        "%r stays held: release() was ignored, because this caller's last acquire() failed. "
+        "To free the lock, call release() again",
+        key,
+    )
+
+
 def warn_still_held(key: bytes) -> None:
     """A program has dropped the only object that could release a lock or resign."""
     text = f"{key!r} was never released: it stays held until the program ends"

@@ -211,7 +211,7 @@ def test_stop_a_task_that_waits_for_a_lock(client: Client, url: str) -> None:
 
 
 @pytest.mark.parametrize("other_thread", ["waits", "holds"])
-def test_release_in_finally_after_a_timeout(client: Client, other_thread: str) -> None:
+def test_release_in_finally_after_a_timeout(client: Client, other_thread: str, caplog) -> None:
     with ThreadPoolExecutor(1) as pool, closing(Lock(client, "job")) as lock:
         with Lock(client, "job") as holder:
             waiting = pool.submit(lock.acquire)
@@ -225,8 +225,27 @@ def test_release_in_finally_after_a_timeout(client: Client, other_thread: str) -
                 lock.release()
         assert waiting.result()
         assert lock.guarded_txn([put("done", "1")])
+        assert ("release() was ignored" in caplog.text) == (other_thread == "holds")
         lock.release()  # the failed attempt absorbed only one
         assert not client.get_prefix("job/")
+
+
+def test_an_ignored_release_of_another_tasks_lock_logs_a_warning(url: str, caplog) -> None:
+    async def main() -> None:
+        async with AsyncClient(url, timeout_s=PATIENT_S) as client:
+            lock = AsyncLock(client, "job")
+
+            async def give_up() -> None:
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.wait_for(lock.acquire(), 0.05)
+                await lock.release()
+
+            async with lock:
+                await asyncio.create_task(give_up())
+                assert not lock.is_lost
+
+    asyncio.run(main())
+    assert "release() was ignored" in caplog.text
 
 
 def test_retry_a_lock_and_release_it_from_a_pool(client: Client) -> None:
