@@ -59,12 +59,21 @@ def demand_uploaded(
 
 
 def list_doubts(repository: Repository, chosen: Restorable, retention: Retention) -> Iterator[str]:
-    """Give a warning for each state that somebody may mean by the latest, instead of the chosen one."""
+    """Give a warning for each state that somebody may mean by the latest, instead of the chosen one.
+
+    Raises:
+        BackupError: the chosen cluster never had a key, and another one here did.
+    """
     continued = repository.list_continued(retention)
     known = {*repository.list_folders(), *(one.history for one in continued)}
     root = find_root(chosen.history, known)
     others = (one for one in continued if find_root(one.history, known) != root)
     other = max(others, key=lambda one: one.last_revision, default=None)
+    if other and other.last_revision > 1 >= chosen.last_revision:
+        raise BackupError(
+            f"the newest snapshot is of a cluster without v3 keys: for the other cluster's data, use "
+            f"{_name_end(repository, other)}; for that snapshot, use {_name_end(repository, chosen)}"
+        )
     if other and other.last_revision > chosen.last_revision:
         yield (
             f"the newest snapshot's cluster ends at revision {chosen.last_revision}, and another "

@@ -369,7 +369,7 @@ def test_an_empty_cluster_does_not_prune_the_last_state_of_another(
             operator.cluster if has_same_id else other
         ).endpoints[0]
         assert re.findall("Deleted (.*)", operator.hear(*save) + operator.hear(*save)) == [expired]
-        assert f"{kept} --to-revision={last}" in operator.hear("snapshot", "verify", operator.url)
+        assert f"{kept} --to-revision={last}" in operator.fail("snapshot", "verify", operator.url)
         assert f"up to revision {last}" in operator.hear("snapshot", "verify", kept)
         assert operator.restore(kept, f"--to-revision={last}") == wanted
         assert f"Deleted {kept}" in operator.hear(*save, "--prune-other-clusters")
