@@ -166,6 +166,17 @@ def test_a_bucket_that_lost_its_newest_changes_fails_and_gets_a_snapshot(backed_
     assert ("triggered_snapshot", "etcd/0", True) not in b.engine.cared, "one is enough"
 
 
+def test_a_manual_drill_without_a_snapshot_is_repeated_after_the_next_one(backed_up):
+    b, state = backed_up
+    b.engine.bucket_store.objects.clear()
+    with pytest.raises(testing.ActionFailed) as failure:
+        b.run(b.context.on.action("restore-drill"), state)
+    state = b.wake(failure.value.state)
+    assert STARTED not in b.engine.cared
+    b.wake(fire(b, state, Job.TRIGGERED_SNAPSHOT))
+    assert STARTED in b.engine.cared
+
+
 def test_without_an_archiver_the_newest_snapshot_must_be_there(backed_up):
     b, state = backed_up
     state = fire(b, replace(state, config={"archive-age": 0}), Job.SCHEDULED_SNAPSHOT)

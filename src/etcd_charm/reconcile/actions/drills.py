@@ -4,6 +4,7 @@ import logging
 import math
 import time
 from collections.abc import Callable
+from dataclasses import replace
 
 import ops
 
@@ -52,6 +53,9 @@ def run_drill(context: ActionContext, event: ops.ActionEvent) -> None:
         raise ActionRefused("a restore or a rebuild is under way")
     demand_filled(facts)
     outcome = _run(context, juju, facts, event.log)
+    if outcome.needs_snapshot and (record := read_drill(context.charm)):
+        # The operator has seen this failure, so the drill after the next snapshot may end it.
+        write_drill(context.charm, replace(record, next_s=record.taken_s))
     event.set_results({"result": outcome.result.value, "output": outcome.detail})
     if outcome.result is not DrillResult.PASSED:
         raise ActionRefused(outcome.detail)
