@@ -44,9 +44,7 @@ from kvbackup.repository.latest import describe_omitted
 from kvbackup.storage.encrypted import is_encrypted
 
 TAKES_WRITES = "with the restored data this cluster takes writes, and follows no other one"
-ROLES_CHANGE = (
-    "the snapshot has other users or roles. Create and grant again those that you still need:"
-)
+ROLES_CHANGE = "the snapshot has other users or roles. If a change below is unwanted, grant the former role again:"
 V2_LEFT = (
     "the snapshot's keys of v2 are not restored, because v2 is not served: see the option enable-v2, "
     "then restore again. They are in {}"
