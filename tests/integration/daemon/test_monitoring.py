@@ -33,7 +33,7 @@ pytestmark = pytest.mark.skipif(
 def charm_page(directory: Path) -> Iterator[int]:
     """Serve the charm's own metrics as systemd does: one process for each connection."""
     paths = Paths(charm=directory, root=directory)
-    figures = dict.fromkeys(charm_metrics.TEXTS, 2_000_000_000)
+    figures = dict.fromkeys(charm_metrics.TEXTS, 2_000_000_000) | {charm_metrics.ARCHIVE_GAP: 1}
     host.write_file(paths.metrics, charm_metrics.render_page(figures), mode=0o644)
     script = charm_metrics.render_script(paths)
 
