@@ -88,6 +88,7 @@ nav:
       - docs/reference/limits.md
       - docs/reference/limits-and-differences.md
       - docs/reference/etcd-test-suites.md
+      - docs/reference/upgrading-from-0.1.md
       - docs/reference/juju-behaviours.md
   - Explanation:
       - docs/explanation/bootstrap.md
