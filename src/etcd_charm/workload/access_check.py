@@ -22,7 +22,7 @@ def list_drift(client: Client, expected: Access) -> Iterator[str]:
     for role, permissions in _list_managed_roles(expected).items():
         if role not in roles:
             yield f"role {role} was deleted"
-        elif not permissions <= set(client.role_get(role)):
+        elif permissions != set(client.role_get(role)):
             yield f"role {role} was changed"
     for user in expected.users:
         if user.name not in users:

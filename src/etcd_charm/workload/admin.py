@@ -325,6 +325,9 @@ def _keep_all_keys(client: Client, present: Collection[str], role: str = ALL_KEY
     if role not in present:
         client.role_add(role)
     client.role_grant_permission(role, EVERY_KEY, EVERY_KEY, ALL_KEY_ROLES[role])
+    for right in client.role_get(role):  # such as a write in the read-only role
+        if (right.key, right.range_end) != (EVERY_KEY, EVERY_KEY):
+            client.role_revoke_permission(role, right.key, right.range_end)
 
 
 def _keep_own_role(client: Client, present: Collection[str], user: UserSpec) -> None:

@@ -151,6 +151,10 @@ class Sweep:
 
     def _list_access_faults(self):
         yield Fault("disable auth", request=lambda client: client.auth_disable())
+        yield Fault(
+            "widen role read-all-keys",
+            request=lambda client: client.role_grant_permission("read-all-keys", "a", "b"),
+        )
         with self.connect() as client:
             names = {"user": client.user_list(), "role": client.role_list()}
         for kind, verb in ((kind, verb) for kind in names for verb in ("delete", "empty")):
@@ -209,7 +213,7 @@ class Sweep:
         seen = {}
 
         def has_settled():
-            status = json.loads(self.run(HOOK))
+            status = json.loads(self.run(HOOK).splitlines()[-1])
             seen.update(status, difference=None)
             if (
                 accepts_blocked

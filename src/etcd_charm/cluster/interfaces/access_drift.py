@@ -1,7 +1,7 @@
 """Changes that somebody has made to the users, roles and authentication that the charm manages.
 
-Only what is missing counts. The operator's own users, roles and grants stay, and the charm never turns
-authentication off because of a difference.
+The operator's own users and roles stay, and the charm never turns authentication off because of a
+difference.
 """
 
 from collections.abc import Iterator, Sequence
