@@ -193,11 +193,11 @@ options:
     type: string
     default: ""
     description: |
-      Remove a member from the cluster after this long without contact, such as `30m` or `24h`. The
-      minimum is `1m`; choose a time well above that of a reboot. If empty, the charm removes no
-      member whose unit still exists. The charm keeps at least three voters, and never removes the
-      member of a paused unit. If the machine returns, its unit rejoins with a fresh copy of the
-      data.
+      Remove a member from the cluster after this long without contact. Write one number with `s`,
+      `m` or `h`, such as `90m` or `24h`. The minimum is `1m`; choose a time well above that of a
+      reboot. If empty, the charm removes no member whose unit still exists. The charm keeps at
+      least three voters, and never removes the member of a paused unit. If the machine returns, its
+      unit rejoins with a fresh copy of the data.
   auth-enabled:
     type: boolean
     default: true

@@ -240,7 +240,9 @@ def _dead_after(value: Option) -> int:
     found = _RETENTION.fullmatch(text)
     seconds = int(found[1]) * _UNIT_S[found[2]] if found and found[2] else 0
     if text not in ("", "0") and seconds < DEAD_AFTER_S_MIN:
-        raise _UnusableError(f"{text!r} is not a duration of at least 1m, such as 30m or 24h")
+        raise _UnusableError(
+            f"{text!r} is not one number with s, m or h, and at least 1m: try 90m or 24h"
+        )
     return seconds
 
 

@@ -101,7 +101,7 @@ def _list_readable(view: View, report: Salvaged) -> Iterator[RowWrite]:
             check_tables(view, [table])
         except CorruptionError as error:
             report.warnings.append(
-                f"{error}. Unless the damage was in what is dropped, a current value is wrong"
+                f"{error}. The checksum cannot tell which value has changed, so check the current values that matter"
             )
         missing = view.count(table)
         with translating_errors("cannot read the store"):
