@@ -69,7 +69,7 @@ class Code(enum.Enum):
     )
     CRASH_LOOP = (
         Level.BLOCKED,
-        "The member has crashed at every start for a minute, for a reason that the charm cannot cure.",
+        "The member has kept crashing for a minute, for a reason that the charm cannot cure.",
         "Correct what the message names; the member's journal has more. systemd keeps restarting it.",
     )
     WRITES_FAIL = (

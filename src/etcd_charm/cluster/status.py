@@ -141,7 +141,9 @@ def _list_service(facts: Facts, plan: Plan) -> list[Condition]:
 def _list_crash_loop(facts: Facts) -> Iterator[Condition]:
     since_s = facts.engine.crashing_since_s
     if since_s and has_passed(CRASH_LOOP_S, since_s, facts.now_s):
-        yield Code.CRASH_LOOP.report(facts.engine.start_progress or "its member keeps crashing")
+        yield Code.CRASH_LOOP.report(
+            facts.engine.start_progress or "its member keeps crashing: see its journal"
+        )
 
 
 def _list_member(facts: Facts, plan: Plan) -> Iterator[Condition]:
@@ -408,7 +410,7 @@ def _list_cluster(facts: Facts, plan: Plan) -> list[Condition]:
         found += [] if plan.blocked else _list_crash_loop(facts)
         return [*found, plan.blocked or _describe_wait(facts, plan, "no member answers")]
     health = _list_health(facts, view)
-    found += health
+    found += health if facts.other_voters else [*_list_crash_loop(facts), *health]
     if view.follow_problem:
         found.append(_describe_refused_follow(view))
     elif view.is_promoted and facts.is_to_follow:

@@ -229,14 +229,12 @@ class LocalService:
         data, damage = repair.inspect_data(
             self.machine, token, storage, is_crashing=is_crashing, is_ready=is_ready
         )
-        crashing_since_s = (memory.crashing_since_s or int(time.time())) if is_crashing else 0
-        self._store.note(crashing_since_s=crashing_since_s)
         metrics = member_metrics.fetch(memory.serving_url if is_running else "", self._admin.tls)
         return EngineFacts(
             is_running=is_running,
             is_ready=is_ready,
             is_crashing=is_crashing,
-            crashing_since_s=crashing_since_s,
+            crashing_since_s=self._track_crashes(is_running=is_running),
             is_stuck=start is service.Start.STUCK,
             internal_error=memory.internal_error if is_ready else "",
             upgrade=upgrade,
@@ -275,6 +273,15 @@ class LocalService:
             position=LogPosition(memory.log_term, memory.log_index),
             stopped_for=memory.stopped_for,
         )
+
+    def _track_crashes(self, *, is_running: bool) -> int:
+        """Return since when the member keeps crashing, even if it serves in between; else 0."""
+        restarts, state = self._service.count_restarts() if is_running else 0, self._store.load()
+        if not 0 < state.restarts_then <= restarts:
+            since_s = int(time.time()) if restarts else 0
+            self._store.note(crashing_since_s=since_s, restarts_then=restarts)
+            return 0
+        return state.crashing_since_s if restarts - state.restarts_then >= service.CRASHES else 0
 
     def check_requests(self) -> None:
         internal_errors.check_own(self._store, self._admin.tls)

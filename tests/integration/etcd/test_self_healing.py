@@ -223,6 +223,18 @@ def test_a_lone_member_is_salvaged_as_its_status_says(tmp_path):
         assert keys.put("salvaged", "yes") > last
 
 
+def test_a_member_that_serves_between_crashes_is_blocked_until_they_end():
+    with open_model() as juju:
+        juju.deploy(ETCD, "etcd")
+        wait_healthy(juju, 1)
+        kill = "while sleep 15; do systemctl kill -s KILL raftkvd; done"
+        juju.exec(f"systemd-run --unit=crashes sh -c '{kill}'", unit="etcd/0")
+        juju.wait(jubilant.all_blocked, delay=5, successes=1)
+        assert "[crash-loop]" in juju.run("etcd/0", "status-detail").results["unit"]
+        juju.exec("systemctl stop crashes", unit="etcd/0")
+        wait_healthy(juju, 1)
+
+
 def test_the_charm_survives_faults_of_juju():
     with open_model() as juju:
         juju.deploy(ETCD, "etcd")

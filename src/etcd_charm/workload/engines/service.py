@@ -89,6 +89,15 @@ class Service:
             return Start.STUCK
         return Start.CRASHED if int(found.get("NRestarts") or "0") >= CRASHES else Start.UNDER_WAY
 
+    def count_restarts(self) -> int:
+        """Return how often systemd has restarted the engine; 0 once its process has run for a minute."""
+        with contextlib.suppress(host.ProgramFailed):
+            found = host.read_properties(self.name, "NRestarts", "ExecMainStartTimestampMonotonic")
+            began_s = int(found.get("ExecMainStartTimestampMonotonic") or "0") / 1e6
+            if not began_s or time.monotonic() - began_s < STUCK_S:
+                return int(found.get("NRestarts") or "0")
+        return 0
+
     def has_outdated_libraries(self) -> bool:
         """Whether an update of the system has replaced code that the engine's process runs."""
         with contextlib.suppress(host.ProgramFailed):
@@ -122,7 +131,9 @@ class Service:
             text = host.run_program(["journalctl", "--quiet", "--no-pager", *last])
         except host.ProgramFailed:
             text = ""
-        return find_reason(text)[:LAST_WORDS_CHARS] or f"see journalctl -u {self.name}"
+        reason = find_reason(text)[:LAST_WORDS_CHARS]
+        is_known = reason and "Z INFO " not in reason  # a signal leaves no last words
+        return reason if is_known else f"see journalctl -u {self.name}"
 
     def read_last_runs(self) -> list[list[str]]:
         """Return the log lines of the last two processes. The second may not have ended yet."""

@@ -101,6 +101,8 @@ class UnitState:
     no_quorum_since_s: int = 0
     """See `EngineFacts`."""
     crashing_since_s: int = 0
+    restarts_then: int = 0
+    """Since when every look has found a newly restarted member, and systemd's count at the first."""
     silent_since_s: dict[str, int] = field(default_factory=dict)
     silence_seen_s: int = 0
     """See `Facts.silent_since_s`, and when this unit last looked."""
