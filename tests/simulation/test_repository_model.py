@@ -272,7 +272,11 @@ class Site:
         life, reader = self.life, self.open(self.keys)
         wanted = life.state(life.revision)
         if self.is_whole:
-            assert self.restore(self.folder) == wanted, "the latest state is wrong"
+            result = self.restore(self.folder)
+            if life.revision == 1 and "without v3 keys" in str(result):
+                assert any(other.revision > 1 for other in self.lives.values())
+                result = self.restore(result.rpartition("for that snapshot, use ")[2])
+            assert result == wanted, "the latest state is wrong"
         uploaded = read_uploaded(self.home, life.history)
         try:
             latest.demand_uploaded(
