@@ -70,6 +70,9 @@ class Machine:
         self.workload._write_config()
         return "force-new-cluster" in self.paths.config.read_text()
 
+    def count_restarts(self):
+        return 0
+
     def has_outdated_libraries(self):
         return False
 
