@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from etcd_charm.cluster.members.rollout import ELECTION_S
+from etcd_charm.cluster.members.guard import ELECTION_S
 from etcd_charm.cluster.steps import RestartMember
 from etcd_charm.reconcile.relations import bags
 from tests.kit.sweeps import CHARM_SEED
