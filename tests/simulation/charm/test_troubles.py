@@ -422,8 +422,10 @@ def test_no_member_starts_beside_a_survivor_that_does_not_answer(tmp_path: Path)
 
 
 @pytest.mark.parametrize("is_scheduled", [False, True])
-def test_a_unit_that_joins_takes_no_snapshot(tmp_path: Path, *, is_scheduled: bool) -> None:
-    """Juju may let it lead."""
+def test_a_unit_that_joins_takes_its_snapshot_from_a_voter(
+    tmp_path: Path, *, is_scheduled: bool
+) -> None:
+    """Juju may let it lead. The model fails on a snapshot of a learner."""
     with begin_story(3, tmp_path, WholeModel, units=1) as model:
         model.add_unit()
         new = model.agents[model.staying[-1].name]
@@ -432,11 +434,9 @@ def test_a_unit_that_joins_takes_no_snapshot(tmp_path: Path, *, is_scheduled: bo
             model.leader = new.actor.name
             model.configure("snapshot-schedule", "daily")
             model.run_hook(new, SCHEDULED)
-            assert "snapshot" not in model.app_bag
-            model.now_s += 2 * DAY_S
-            step_until(model, lambda: "snapshot" in model.app_bag)
+            assert '"problem": ""' in model.app_bag["snapshot"]
         else:
-            assert "has not joined yet" in run_action(model, "snapshot", {}, new)
+            assert not run_action(model, "snapshot", {}, new)
 
 
 def test_revisions_do_not_go_back_when_no_member_can_tell_them(tmp_path: Path) -> None:
