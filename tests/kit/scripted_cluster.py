@@ -171,7 +171,7 @@ class ScriptedCluster:
     def do_campaign(self, number: str) -> None:
         replica = self._replica(int(number))
         for _ in range(3 * self.settings.election_ticks):
-            if replica.role.value != "follower":
+            if replica.views.role.value != "follower":
                 return
             self._step(int(number), Tick())
         raise AssertionError("does not campaign")
@@ -235,12 +235,12 @@ class ScriptedCluster:
         member = self.members[int(number)]
         replica = self._replica(int(number))
         member.backend = (
-            replica.applied_index,
-            replica.applied_term,
-            replica.encode_state(),
+            replica.views.applied_index,
+            replica.views.applied_term,
+            replica.views.encode_state(),
             list(member.machine.commands),
         )
-        self._step(int(number), Synced(replica.applied_index))
+        self._step(int(number), Synced(replica.views.applied_index))
 
     def do_keep(self, number: str) -> None:
         self.members[int(number)].keeps = True
@@ -285,9 +285,9 @@ class ScriptedCluster:
                 self.lines.append(f"{number} down")
                 continue
             self.lines.append(
-                f"{number} {replica.role.value} term={replica.term} leader={replica.leader_id} "
-                f"log={replica.log_start + 1}..{replica.last_index} "
-                f"commit={replica.commit_index} applied={replica.applied_index}"
+                f"{number} {replica.views.role.value} term={replica.views.term} leader={replica.views.leader_id} "
+                f"log={replica.views.log_start + 1}..{replica.views.last_index} "
+                f"commit={replica.views.commit_index} applied={replica.views.applied_index}"
             )
 
     def do_log(self, number: str) -> None:
@@ -299,7 +299,7 @@ class ScriptedCluster:
         )
 
     def do_members(self, number: str) -> None:
-        view = self._replica(int(number)).membership
+        view = self._replica(int(number)).views.membership
         waiting = sorted(i for i, member in view.members.items() if member.wants_vote)
         self.lines.append(
             f"{number} voters={sorted(view.voters)} learners={sorted(view.learners)} "
@@ -352,10 +352,12 @@ class ScriptedCluster:
     def _step(self, number: int, happened: Input) -> None:
         member = self.members[number]
         replica = self._replica(number)
-        before = (replica.role, replica.term)
+        before = (replica.views.role, replica.views.term)
         effects = replica.step(happened)
-        if (replica.role, replica.term) != before:
-            self.lines.append(f"    {number} is {replica.role.value} of term {replica.term}")
+        if (replica.views.role, replica.views.term) != before:
+            self.lines.append(
+                f"    {number} is {replica.views.role.value} of term {replica.views.term}"
+            )
         member.writes += effects.persist
         for to, message in effects.send:
             if self.shows_marks or not isinstance(message, Mark):

@@ -50,7 +50,7 @@ def has_hub(members: int, cut: Cut) -> bool:
 def leaders(cluster: Cluster) -> set[tuple[int, int]]:
     """(term, member) of those who lead in the newest term."""
     found = {
-        (member.replica.term, member.member_id)
+        (member.replica.views.term, member.member_id)
         for member in cluster.members.values()
         if member.replica is not None and member.leads
     }

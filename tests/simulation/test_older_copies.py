@@ -40,7 +40,7 @@ class Story:
         for _ in range(ROUNDS_MAX):
             self.run_round()
             for number, replica in self.running().items():
-                if number in among and replica.leader_id == number:
+                if number in among and replica.views.leader_id == number:
                     self.run_round()
                     return number
         raise AssertionError("no leader")
@@ -87,7 +87,7 @@ def test_members_that_the_survivor_missed_change_nothing(seed: int) -> None:
         for _ in range(chance.randint(1, 30)):
             story.run_round()
             for member, replica in story.running().items():
-                assert member not in present or replica.leader_id in {0, *present}
+                assert member not in present or replica.views.leader_id in {0, *present}
     for number in present - set(story.running()):
         cluster.run(f"restart {number}")
     story.write(present, "last")
@@ -171,7 +171,7 @@ def test_a_founder_from_before_its_cluster_grew_stops(seed: int) -> None:
     cluster.members[1] = older
     cluster.run("crash 1\nrestart 1\ntick 1\nstabilize")
     assert "1 stops" in cluster.run(f"tick {leader}\nstabilize")
-    assert story.running()[leader].leader_id == leader
+    assert story.running()[leader].views.leader_id == leader
 
 
 @pytest.mark.parametrize("seed", range(10 * SWEEP))

@@ -86,15 +86,13 @@ from raftkv.values import (
 )
 
 
-class Replica(ReplicaViews):
-    """One member: Raft core, state machine, and everything that somebody waits for.
-
-    ``encode_state`` belongs to ``applied_index`` as they are between two steps: the driver takes
-    both at once and stores them in one transaction with the state machine's rows.
-    """
+class Replica:
+    """One member: Raft core, state machine, and pending requests. Read it through ``views``."""
 
     __slots__ = (
+        "_applier",
         "_ask_level_at",
+        "_core",
         "_effects",
         "_forwarding",
         "_handlers",
@@ -104,6 +102,7 @@ class Replica(ReplicaViews):
         "_level",
         "_levels",
         "_newcomers",
+        "_proposals",
         "_reads",
         "_scrubs",
         "_settings",
@@ -111,7 +110,9 @@ class Replica(ReplicaViews):
         "_tick",
         "_transfers",
         "has_deferred",
+        "member_id",
         "needed_level",
+        "views",
     )
 
     def __init__(
@@ -170,6 +171,7 @@ class Replica(ReplicaViews):
         self._applier = Applier(
             self._core, machine, self._proposals, boot.incarnation, boot.applied_term, level
         )
+        self.views = ReplicaViews(self._core, self._applier, self._proposals)
         self._forwarding = Forwarding(
             self._core, self._applier, self._proposals, settings, self._reject
         )
@@ -251,12 +253,13 @@ class Replica(ReplicaViews):
     def _take_snapshot_outputs(self) -> None:
         outputs = self._core.state.outputs
         for to, at_least in outputs.snapshots:
-            self._effects.send_snapshot.append(SendSnapshot(to, at_least, self.term))
+            self._effects.send_snapshot.append(SendSnapshot(to, at_least, self.views.term))
         outputs.snapshots.clear()
         if outputs.kept_reads:
             until, enough = Index(self._core.state.log.start), self._settings.max_append_bytes
             self._effects.read_kept = [
-                ReadKept(to, after, until, enough, self.term) for to, after in outputs.kept_reads
+                ReadKept(to, after, until, enough, self.views.term)
+                for to, after in outputs.kept_reads
             ]
             outputs.kept_reads = []
         if outputs.install is not None:
@@ -337,7 +340,7 @@ class Replica(ReplicaViews):
         elif isinstance(message, RowsMark):
             if isinstance(self._core.role, Leader):
                 self._scrubs.receive(received.sender, message)
-        elif isinstance(message, Diverged) and received.sender == self.leader_id:
+        elif isinstance(message, Diverged) and received.sender == self.views.leader_id:
             self._effects.diverged_at = message.index
 
     def _take_persisted(self, done: Persisted) -> None:
@@ -458,7 +461,7 @@ class Replica(ReplicaViews):
     def _receive_lease_ask(self, sender: MemberId, message: LeaseAsk) -> None:
         if isinstance(self._core.role, Leader):
             self._gather_round(
-                LeaseRound(sender, message.sequence, self.term, self._tick, message.rows, ())
+                LeaseRound(sender, message.sequence, self.views.term, self._tick, message.rows, ())
             )
         else:
             self._core.state.outputs.send(sender, LeaseReply(message.sequence, ()))
@@ -623,5 +626,5 @@ class Replica(ReplicaViews):
 
     def _take_kept_read(self, read: KeptRead) -> None:
         role = self._core.role
-        if isinstance(role, Leader) and read.term == self.term:
+        if isinstance(role, Leader) and read.term == self.views.term:
             role.send_kept(read.to, read.after, read.entries)

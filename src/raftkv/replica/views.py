@@ -25,14 +25,18 @@ class FollowerProgress:
 
 
 class ReplicaViews:
-    """The read-only half of ``step.Replica``, which fills in the parts."""
+    """A replica's current state, for code that must not step it.
 
-    __slots__ = ("_applier", "_core", "_proposals", "member_id")
+    ``encode_state`` matches ``applied_index`` between two steps. The driver stores both in one
+    transaction with the state machine's rows.
+    """
 
-    _applier: Applier
-    _core: RaftCore
-    _proposals: Proposals
-    member_id: MemberId
+    __slots__ = ("_applier", "_core", "_proposals")
+
+    def __init__(self, core: RaftCore, applier: Applier, proposals: Proposals) -> None:
+        self._core = core
+        self._applier = applier
+        self._proposals = proposals
 
     @property
     def term(self) -> Term:
@@ -46,7 +50,7 @@ class ReplicaViews:
 
     @property
     def role(self) -> RoleName:
-        """What this member is now."""
+        """This member's Raft role."""
         return self._core.role.name
 
     @property

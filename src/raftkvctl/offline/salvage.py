@@ -154,7 +154,10 @@ def _apply_log(scratch: Environment, wal_dir: Path, report: Salvaged) -> None:
             *((Table.V2, number(node), row) for node, row in unflushed.v2.items()),
             *unflushed.others,
             *meta_rows(
-                replica.applied_index, replica.applied_term, replica.encode_state(), machine
+                replica.views.applied_index,
+                replica.views.applied_term,
+                replica.views.encode_state(),
+                machine,
             ),
         ]
     _write(scratch, iter(rows))

@@ -137,8 +137,8 @@ def recover(directory: Path, ports: list[int]) -> dict[bytes, bytes]:
             while effects.persist:
                 effects = replica.step(Persisted(effects.persist[-1].sequence))
             if (
-                replica.leader_id == opened.member_id
-                and replica.applied_index == replica.last_index
+                replica.views.leader_id == opened.member_id
+                and replica.views.applied_index == replica.views.last_index
             ):
                 break
         else:

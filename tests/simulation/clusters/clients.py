@@ -133,7 +133,7 @@ class Clients:
         assert member.replica is not None
         self._settle(operation)
         self._watching.linearizability.on_read_done(
-            operation.number, member.replica.applied_index, operation.floor
+            operation.number, member.replica.views.applied_index, operation.floor
         )
         operation.has_succeeded = True
         self.completed_count += 1

@@ -145,7 +145,9 @@ class Cluster:
     def _shrink_to_one(self) -> None:
         """Remove all members but one voter, which must serve reads and writes at every size."""
         members = self._current_members()
-        voters = [m for m in members if m.replica and m.member_id in m.replica.membership.voters]
+        voters = [
+            m for m in members if m.replica and m.member_id in m.replica.views.membership.voters
+        ]
         survivor = self.world.choose(voters)
         for member in members:
             if member is not survivor:
@@ -157,7 +159,7 @@ class Cluster:
         def read_and_look() -> bool:
             assert survivor.replica is not None
             self.clients.request(0, survivor, is_write=False)
-            return leaver_id not in survivor.replica.membership.members
+            return leaver_id not in survivor.replica.views.membership.members
 
         for _ in range(REQUEST_TRIES):
             self.operations.remove(survivor, leaver_id)
@@ -181,8 +183,8 @@ class Cluster:
         committed = 0
         while not is_done():
             logs = [m.replica for m in self.members.values() if m.replica is not None]
-            before, committed = committed, max(log.commit_index for log in logs)
-            backlog = max(log.last_index for log in logs) - committed
+            before, committed = committed, max(log.views.commit_index for log in logs)
+            backlog = max(log.views.last_index for log in logs) - committed
             if backlog > LARGE_BACKLOG and committed > before:
                 give_up = world.now + within
             if world.now >= give_up:
@@ -213,8 +215,8 @@ class Cluster:
         level = min(m.level for m in members)
         return all(
             m.replica is not None
-            and m.replica.membership.level == level
-            and not any(known.wants_vote for known in m.replica.membership.members.values())
+            and m.replica.views.membership.level == level
+            and not any(known.wants_vote for known in m.replica.views.membership.members.values())
             for m in members
         )
 
@@ -222,22 +224,24 @@ class Cluster:
         """Members of the newest membership that run; others may know less for ever."""
         newest = max(
             (m for m in self.members.values() if m.replica is not None),
-            key=lambda m: m.replica.applied_index if m.replica else 0,
+            key=lambda m: m.replica.views.applied_index if m.replica else 0,
         )
         assert newest.replica is not None
-        current = newest.replica.membership.members
+        current = newest.replica.views.membership.members
         return [m for m in self.members.values() if m.member_id in current and m.is_running]
 
     def _ends(self) -> list[tuple[int, int, int]]:
         return [
-            (m.member_id, m.replica.applied_index, m.machine.chain)
+            (m.member_id, m.replica.views.applied_index, m.machine.chain)
             for m in self._current_members()
             if m.replica is not None and m.machine is not None
         ]
 
     def _is_settled(self) -> bool:
         ends = {(applied, chain) for _, applied, chain in self._ends()}
-        lasts = {m.replica.last_index for m in self._current_members() if m.replica is not None}
+        lasts = {
+            m.replica.views.last_index for m in self._current_members() if m.replica is not None
+        }
         return len(ends) == 1 and lasts == {applied for applied, _ in ends}
 
     # ---- members ---------------------------------------------------------------------
@@ -287,7 +291,7 @@ class Cluster:
         self.operations.on_effects(member, effects)
         if effects.membership_changed and member.replica is not None:
             # The operator starts what the cluster says is a member, whoever answered or did not.
-            for member_id in sorted(member.replica.membership.members):
+            for member_id in sorted(member.replica.views.membership.members):
                 if member_id not in self.members:
                     self._start_new_member(member_id)
             self.faults.on_membership_changed(member)
@@ -313,7 +317,7 @@ class Cluster:
         member = self.members.get(to)
         if member is None or member.replica is None:
             return
-        if sender in member.replica.membership.removed:
+        if sender in member.replica.views.membership.removed:
             # The transport answers 410 to removed members; the sender learns of its removal.
             removed = self.members[sender]
             if removed.is_running:

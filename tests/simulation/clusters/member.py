@@ -176,7 +176,7 @@ class SimulatedMember:
         effects = replica.step_many(inputs, may_defer=True, now_ms=self._clock_ms)
         self._late_writes.on_step(self._clock_ms, inputs, effects)
         if self.leads:
-            self.watching.newcomers.on_leaders_step(replica.term, inputs, effects)
+            self.watching.newcomers.on_leaders_step(replica.views.term, inputs, effects)
         self._carry_out(effects)
         if replica.has_deferred and self.replica is replica:
             self._carry_out(replica.step_many(()))
@@ -198,7 +198,12 @@ class SimulatedMember:
         assert replica is not None
         world = self.world
         self.watching.on_step(self.member_id, replica, effects)
-        world.note(self.member_id, replica.term, replica.commit_index, replica.last_index)
+        world.note(
+            self.member_id,
+            replica.views.term,
+            replica.views.commit_index,
+            replica.views.last_index,
+        )
         if world.is_talking:
             self._tell(replica)
         for persist in effects.persist:
@@ -300,14 +305,14 @@ class SimulatedMember:
         if life != self.life or self.replica is None or self.machine is None:
             return
         self.world.after(FLUSH_INTERVAL, self._flush, life)
-        if self._is_syncing or self.replica.applied_index == self.disk.backend.index:
+        if self._is_syncing or self.replica.views.applied_index == self.disk.backend.index:
             return
         state = BackendState(
-            self.replica.applied_index,
-            self.replica.applied_term,
+            self.replica.views.applied_index,
+            self.replica.views.applied_term,
             dict(self.machine.values),
             self.machine.chain,
-            self.replica.encode_state(),
+            self.replica.views.encode_state(),
             self.machine.lease_rows(),
         )
         self.disk.staged_backend = state
@@ -363,21 +368,26 @@ class SimulatedMember:
         self.submit(PeerMessage(MemberId(sender), message))
 
     def _tell(self, replica: Replica) -> None:
-        state = (replica.role, replica.term, replica.leader_id, replica.commit_index)
+        state = (
+            replica.views.role,
+            replica.views.term,
+            replica.views.leader_id,
+            replica.views.commit_index,
+        )
         if state != self._last_told:
             self._last_told = state
             self.world.tell(
-                f"member {self.member_id} {replica.role.value:13} term {replica.term} leader "
-                f"{replica.leader_id} log {replica.log_start}..{replica.last_index} commit "
-                f"{replica.commit_index} applied {replica.applied_index} voters "
-                f"{sorted(replica.membership.voters)} learners "
-                f"{sorted(replica.membership.learners)}"
+                f"member {self.member_id} {replica.views.role.value:13} term {replica.views.term} leader "
+                f"{replica.views.leader_id} log {replica.views.log_start}..{replica.views.last_index} commit "
+                f"{replica.views.commit_index} applied {replica.views.applied_index} voters "
+                f"{sorted(replica.views.membership.voters)} learners "
+                f"{sorted(replica.views.membership.learners)}"
             )
 
     @property
     def leads(self) -> bool:
         """Tell whether this member believes that it leads."""
-        return self.replica is not None and self.replica.role is RoleName.LEADER
+        return self.replica is not None and self.replica.views.role is RoleName.LEADER
 
 
 __all__ = ["Outcomes", "SendSnapshot", "SimulatedMember"]

@@ -41,7 +41,7 @@ class Operations:
         member = self._choose_member()
         if member is None or member.replica is None:
             return
-        voters = sorted(member.replica.membership.voters)
+        voters = sorted(member.replica.views.membership.voters)
         if voters:
             to = self._world.choose(voters)
             self._world.tell(f"operator asks member {member.member_id}: transfer to {to}")
@@ -51,7 +51,7 @@ class Operations:
         """Ask a leader to hand leadership to some other voter."""
         if member.replica is None:
             return
-        voters = sorted(member.replica.membership.voters - {member.member_id})
+        voters = sorted(member.replica.views.membership.voters - {member.member_id})
         if voters:
             to = self._world.choose(voters)
             member.submit(TransferLeadership(to, Order(f"transfer to {to}", to)))
@@ -82,8 +82,8 @@ class Operations:
         if replica is None:
             return
         world = self._world
-        voters = sorted(replica.membership.voters)
-        learners = sorted(replica.membership.learners)
+        voters = sorted(replica.views.membership.voters)
+        learners = sorted(replica.views.membership.learners)
         if learners and world.happens(0.6):
             kind, target = MembershipChangeKind.PROMOTE, Member(world.choose(learners))
         elif len(voters) >= VOTERS_MAX or (len(voters) > VOTERS_MIN and world.happens(0.5)):
@@ -95,7 +95,7 @@ class Operations:
             kind = MembershipChangeKind.ADD_LEARNER
             if world.happens(0.4):
                 kind = MembershipChangeKind.ADD_VOTER
-            elif replica.membership.level >= WAITING_VOTERS and world.happens(0.5):
+            elif replica.views.membership.level >= WAITING_VOTERS and world.happens(0.5):
                 target = replace(target, wants_vote=True)
         self._order(member, kind, target)
 

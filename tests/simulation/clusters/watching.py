@@ -50,14 +50,14 @@ class Watching:
             if persist.entries:
                 entries = list(persist.entries)
                 self.logs.on_write(member, entries, log.term_at(entries[0].index - 1))
-        commit = replica.commit_index
+        commit = replica.views.commit_index
         if self._commits.get(member) != commit:
             self._commits[member] = commit
             term = log.term_at(commit)
             if term is not None and commit:
                 self.logs.on_commit(member, commit, term)
-        if replica.role is RoleName.LEADER:
-            term = replica.term
+        if replica.views.role is RoleName.LEADER:
+            term = replica.views.term
             if self._leading.get(member) != term:
                 self._leading[member] = term
                 self.elections.on_leader(member, term)

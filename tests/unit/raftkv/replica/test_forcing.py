@@ -63,8 +63,8 @@ def test_the_survivor_is_alone_and_keeps_what_it_cannot_know_to_be_committed() -
     assert [m.name for m in forced.removed] == ["m2", "m3"]
     replica, machine, _ = start(forced.boot)
     assert machine.commands == ["told", "perhaps"]
-    assert replica.membership.voters == {1}
-    assert replica.membership.removed == {2, 3}
+    assert replica.views.membership.voters == {1}
+    assert replica.views.membership.removed == {2, 3}
 
 
 def test_the_term_is_above_everything_seen() -> None:
@@ -88,8 +88,8 @@ def test_a_learner_is_promoted() -> None:
         boot(4, more=[change(4, MembershipChangeKind.ADD_LEARNER, learner)], commit=3)
     )
     replica, _, _ = start(forced.boot)
-    assert replica.membership.voters == {4}
-    assert not replica.membership.learners
+    assert replica.views.membership.voters == {4}
+    assert not replica.views.membership.learners
 
 
 def test_changes_in_the_tail_count() -> None:
@@ -126,7 +126,7 @@ def test_a_removal_of_the_only_other_member_is_committed() -> None:
     forced = force_alone(boot(members=MEMBERS[:2], commit=2, more=tail))
     assert [m.name for m in forced.removed] == ["m2"]
     replica, machine, _ = start(forced.boot)
-    assert replica.membership.voters == {1}
+    assert replica.views.membership.voters == {1}
     assert machine.commands == ["perhaps"]
 
 
@@ -144,7 +144,7 @@ def test_a_log_that_the_backend_has_overtaken_starts_behind_it() -> None:
     assert forced.reset_to == (index + 10, 2)
     assert forced.entries[0].index == index + 11
     replica, _, _ = start(forced.boot)
-    assert replica.membership.voters == {1}
+    assert replica.views.membership.voters == {1}
     assert term == 1
 
 
@@ -157,4 +157,4 @@ def test_the_survivor_is_alone_whether_or_not_a_removal_counts(origin: int, sequ
     forced = force_alone(
         boot(more=[commands(4, "x"), Entry(Term(4), Index(5), EntryKind.MEMBERSHIP, data)])
     )
-    assert start(forced.boot)[0].membership.voters == {1}
+    assert start(forced.boot)[0].views.membership.voters == {1}

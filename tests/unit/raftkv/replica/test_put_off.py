@@ -18,10 +18,10 @@ def new_follower() -> tuple[Replica, PeerMessage]:
     cluster.run("cluster 3\ncampaign 1\nstabilize\npropose 1 a\nstabilize")
     replica = cluster.members[FOLLOWER].replica
     assert replica is not None
-    last = replica.last_index
-    assert replica.applied_index == last
-    entry = Entry(replica.term, Index(last + 1), EntryKind.COMMANDS, b"")
-    append = Append(replica.term, last, replica.term, Index(last + 1), (entry,))
+    last = replica.views.last_index
+    assert replica.views.applied_index == last
+    entry = Entry(replica.views.term, Index(last + 1), EntryKind.COMMANDS, b"")
+    append = Append(replica.views.term, last, replica.views.term, Index(last + 1), (entry,))
     return replica, PeerMessage(LEADER, append)
 
 
@@ -31,21 +31,21 @@ def answers(effects: Effects) -> list[AppendReply]:
 
 def test_the_answer_comes_first_and_nothing_is_left_after_it() -> None:
     replica, message = new_follower()
-    before = replica.applied_index
+    before = replica.views.applied_index
     written = replica.step_many([message], may_defer=True)
     assert len(written.persist) == 1
     assert replica.has_deferred
     done = Persisted(written.persist[0].sequence)
     answered = replica.step_many([done], may_defer=True)
     assert [reply.match for reply in answers(answered)] == [before + 1]
-    assert (replica.applied_index, replica.has_deferred) == (before, True)
+    assert (replica.views.applied_index, replica.has_deferred) == (before, True)
     replica.step_many(())
-    assert (replica.applied_index, replica.has_deferred) == (before + 1, False)
+    assert (replica.views.applied_index, replica.has_deferred) == (before + 1, False)
 
 
 def test_a_step_by_itself_puts_nothing_off() -> None:
     replica, message = new_follower()
-    before = replica.applied_index
+    before = replica.views.applied_index
     written = replica.step_many([message])
     replica.step_many([Persisted(written.persist[0].sequence)])
-    assert (replica.applied_index, replica.has_deferred) == (before + 1, False)
+    assert (replica.views.applied_index, replica.has_deferred) == (before + 1, False)
