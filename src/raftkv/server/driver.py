@@ -86,7 +86,7 @@ class Driver:
         self._host = host
         self._replica = replica
         self._loop = loop
-        self._level = replica.membership.level
+        self._level = replica.views.membership.level
         self._commands: list[bytes] = []
         self._waiters: list[object] = []
         self._reads: list[object] = []
@@ -103,7 +103,7 @@ class Driver:
 
     def propose(self, command: bytes, waiter: ResultWaiter) -> None:
         """Replicate a command; while there is no leader it waits for up to two elections."""
-        if self._replica.leader_id == NO_MEMBER:
+        if self._replica.views.leader_id == NO_MEMBER:
             deadline = self._loop.time() + 2 * self._host.config.election_ms / 1000
             self._parked.append((deadline, command, waiter))
             return
@@ -306,7 +306,9 @@ class Driver:
             keep_bytes = self._host.store.files.size_bytes()
         else:
             self._host.peers.kept_log.forget()
-        self._host.store.log.trim(index, self._replica.log_start_term, needed_after, keep_bytes)
+        self._host.store.log.trim(
+            index, self._replica.views.log_start_term, needed_after, keep_bytes
+        )
 
     def _persist_inline(self, writes: Sequence[Persist], follow: list[Input]) -> bool:
         log = self._host.store.log
@@ -318,7 +320,7 @@ class Driver:
         if done:
             self._last_persisted = log.persisted
             # Nothing follows from a leader's own sync alone: the next turn is early enough.
-            waits = self._replica.needs_others_word
+            waits = self._replica.views.needs_others_word
             (self._inputs if waits else follow).append(Persisted(self._last_persisted))
         return done
 
@@ -337,7 +339,7 @@ class Driver:
             notify_waiters_v2(owed)
 
     def _note_level(self) -> None:
-        level = self._replica.membership.level
+        level = self._replica.views.membership.level
         if level != self._level:
             self._level = level
             _LOG.info("all members understand level %d: it is in use from now on", level)
@@ -347,7 +349,7 @@ class Driver:
             Rejected(self._held.end_term(), Rejection.LEADER_CHANGED), self._host.metrics
         )
         self._host.note_leader()
-        if self._replica.leader_id != NO_MEMBER:
+        if self._replica.views.leader_id != NO_MEMBER:
             self._refuse_overdue(self._loop.time())
             parked, self._parked = self._parked, deque()
             for _, command, waiter in parked:

@@ -95,7 +95,8 @@ class LocalMember:
         self.change_readers = ChangeReaders()
         self.streams_needing_leader: WeakSet[OutStream] = WeakSet()
         self.turns, self.catch_ups = Turns(loop.call_soon), CatchUps(loop.call_soon)
-        self.replica = replica = make_replica(config, opened)
+        self._replica = replica = make_replica(config, opened)
+        self.replica = replica.views
         self.driver = driver = Driver(self, replica, loop)
         self.feed, self.feed_messages = driver.feed, driver.feed_messages
         self.propose, self.propose_all = driver.propose, driver.propose_all
@@ -114,13 +115,13 @@ class LocalMember:
         """(reason, exit code): ends the process."""
         if config.follow.endpoints:
             self.expect_standby()
-        self.store = store = MemberStore(self, opened, replica, driver.note_persisted)
+        self.store = store = MemberStore(self, opened, replica.views, driver.note_persisted)
         self.size_bytes, self.probe_full_disk = store.files.size_bytes, store.space.probe_full_disk
         self.export_snapshot, self.hash_backend = store.exports.start, store.hashes.ask
         self.when_forgotten = store.flushing.when_forgotten
         self.defragment = store.flushing.defragment
-        self.peers = Peers(self, replica, store, known_peers, peer_context)
-        self.peer_trouble, self.progress = self.peers.trouble, replica.progress
+        self.peers = Peers(self, replica.views, store, known_peers, peer_context)
+        self.peer_trouble, self.progress = self.peers.trouble, replica.views.progress
         self.chores, self._quota = Chores(self), Quota(self)
         self._scrubbing = Scrubbing(self, store.files.member, threads.write)
         self.following = following = make_standby(self)
@@ -254,7 +255,7 @@ class LocalMember:
 
     def expect_standby(self) -> None:
         """Raise the cluster's level, so that it can follow or be followed."""
-        self.replica.needed_level = STANDBYS
+        self._replica.needed_level = STANDBYS
 
     @property
     def mode(self) -> Mode:

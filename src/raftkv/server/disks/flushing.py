@@ -19,7 +19,7 @@ from raftkv.backend import limits as backend_limits
 from raftkv.backend.environment import RowWrite
 from raftkv.backend.schema import NUMBER, Table
 from raftkv.replica.state.machine import Machine
-from raftkv.replica.step import Replica
+from raftkv.replica.views import ReplicaViews
 from raftkv.server.disks import limits
 from raftkv.server.disks.store_files import StoreFiles
 from raftkv.server.disks.threads import FlushBatch, meta_rows
@@ -66,7 +66,7 @@ class Flushing:
         self,
         loop: asyncio.AbstractEventLoop,
         files: StoreFiles,
-        replica: Replica,
+        replica: ReplicaViews,
         machine: Machine,
         metrics: Metrics,
         committed: Index,

@@ -15,7 +15,7 @@ from raftkv.log.segment import sync_directory
 from raftkv.raft.messages import Append
 from raftkv.replica.inputs import Input, Synced
 from raftkv.replica.state.machine import Machine
-from raftkv.replica.step import Replica
+from raftkv.replica.views import ReplicaViews
 from raftkv.server.disks.backend_hashes import BackendHashes
 from raftkv.server.disks.background_check import BackgroundCheck
 from raftkv.server.disks.data_dir import Opened, load_machine, paths
@@ -51,7 +51,11 @@ class MemberStore:
     """Puts the parts together; each is to be used directly."""
 
     def __init__(
-        self, owner: StoreOwner, opened: Opened, replica: Replica, persisted: Callable[[int], None]
+        self,
+        owner: StoreOwner,
+        opened: Opened,
+        replica: ReplicaViews,
+        persisted: Callable[[int], None],
     ) -> None:
         """``persisted`` gets the number of synced log writes whenever a disk thread reports."""
         loop, metrics = owner.loop, owner.metrics
