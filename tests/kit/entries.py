@@ -271,7 +271,7 @@ def state_of(machine: Machine) -> dict[str, object]:
     tree, v2 = machine.tree, machine.v2_auth
     return {
         "hash": hash_of(machine.kv),
-        "keys": machine.kv.live_count,
+        "keys": machine.kv.index.live_count,
         "chain": machine.chain,
         "revision": machine.kv.revision,
         "compact revision": machine.kv.compact_revision,

@@ -259,8 +259,8 @@ class OneMember:
         waiter.ready()
 
     def when_forgotten(self, done: Callable[[], None]) -> None:
-        while self.machine.kv.has_garbage:
-            self.machine.kv.forget_slice(100)
+        while self.machine.kv.compactor.has_garbage:
+            self.machine.kv.compactor.prune(100)
         done()
 
     def peer_trouble(self, member_id: MemberId) -> str:

@@ -20,6 +20,7 @@ from raftkv.api import limits as api_limits
 from raftkv.api.access import Caller
 from raftkv.api.v3.watch import WatchStream
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
+from raftkv.store.compactor import Compactor
 from raftkv.store.mvcc import KeyValueStore, main_revision
 from raftkv.watch import limits
 from raftkv.watch.hub import WatchHub
@@ -164,7 +165,7 @@ class World:
         for delivery in member.machine.hub.take_deliveries():
             for stream, watch_ids in delivery.receivers:
                 stream.deliver(delivery, watch_ids)  # type: ignore[attr-defined]
-        for row_id in member.machine.kv.forget_slice(self.chance.choice([2, 100])):
+        for row_id in member.machine.kv.compactor.prune(self.chance.choice([2, 100])):
             self.flushed[number].rows.pop(row_id, None)
 
     def take(self) -> None:
@@ -201,7 +202,7 @@ class World:
         rows.rows.update(kv.history(0))
         seen = machine.kv.revision
         machine.kv = KeyValueStore.load(rows, kv.revision, kv.compact_revision)
-        machine.hub._row_of = machine.kv.row
+        machine.hub._row_of = machine.kv.rows.get
         self.flushed[target] = rows
         self.applied[target] = self.applied[source]
         for watcher in machine.hub.take_all(seen):
@@ -240,20 +241,20 @@ def test_every_guarantee_holds_wherever_a_client_goes() -> None:
             World(seed).run()
 
 
-def _forget_tombstones(self: KeyValueStore, steps_max: int) -> list[int]:
+def _forget_tombstones(self: Compactor, steps_max: int) -> list[int]:
     """As if the compaction had been of the next revision."""
-    self.compact_revision += 1
+    self.revision += 1
     try:
-        return _forget_slice(self, steps_max)
+        return _prune(self, steps_max)
     finally:
-        self.compact_revision -= 1
+        self.revision -= 1
 
 
-_forget_slice = KeyValueStore.forget_slice
+_prune = Compactor.prune
 _MUTANTS: dict[str, tuple[type, str, object]] = {
     "a lagging member notifies": (WatchStream, "_is_up_to_date", lambda self, w: not self._places),
     "a notification overtakes events": (WatchHub, "has_deliveries", False),
-    "deletions at the compacted revision go": (KeyValueStore, "forget_slice", _forget_tombstones),
+    "deletions at the compacted revision go": (Compactor, "prune", _forget_tombstones),
 }
 
 

@@ -56,7 +56,7 @@ def hash_of(kv: KeyValueStore) -> int:
 
 
 def state_at(kv: KeyValueStore, revision: int) -> list[bytes]:
-    return kv.rows(kv.row_ids(*EVERYTHING, revision))
+    return kv.rows.get_many(kv.row_ids(*EVERYTHING, revision))
 
 
 class Primary:
@@ -120,9 +120,9 @@ class Primary:
         self.applied[number] = min(max(to, self.applied[number]), len(self.log))
         member.deliver_once()
         kv = member.machine.kv
-        kv.compact_revision += not self.keeps_deletions
-        kv.forget_slice(self.chance.choice([2, 100]))
-        kv.compact_revision -= not self.keeps_deletions
+        kv.compactor.revision += not self.keeps_deletions
+        kv.compactor.prune(self.chance.choice([2, 100]))
+        kv.compactor.revision -= not self.keeps_deletions
 
     def restore(self) -> None:
         """An older state, with the same identity or another one; who was connected is cut off."""

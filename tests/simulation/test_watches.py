@@ -196,7 +196,7 @@ class World:
         revision = kv.revision - self.chance.choice([0, 50, 200, 200, 200])
         if revision > kv.compact_revision:
             self.host.apply(encode_compact(revision))
-        self.flushed.forget(kv.forget_slice(self.chance.choice([1, 10, 1000])))
+        self.flushed.forget(kv.compactor.prune(self.chance.choice([1, 10, 1000])))
 
     def jump(self) -> None:
         """A snapshot of the same history, some entries further, takes the place of the state."""
@@ -208,7 +208,7 @@ class World:
         self.flushed = _View(dict(machine.kv.history(0)))
         other = KeyValueStore.load(self.flushed, seen, machine.kv.compact_revision)
         machine.kv = other
-        machine.hub._row_of = other.row
+        machine.hub._row_of = other.rows.get
         for _ in range(self.chance.choice([0, 1, 10, 30])):
             self.write_unseen()
         for watcher in machine.hub.take_all(seen):

@@ -43,7 +43,7 @@ from raftkv.snapshot import etcd_form
 from raftkv.snapshot.between_members import unpack_file
 from raftkv.snapshot.export import export_file
 from raftkv.snapshot.restore import import_file
-from raftkv.store import limits
+from raftkv.store import limits, range_cache
 from raftkv.store.mvcc import SUB_BITS, KeyValueStore, main_revision
 from raftkv.values import Index, Term
 from tests.kit.entries import Entries, hash_of, whole_state_of
@@ -77,7 +77,7 @@ class Model:
         self.next_row = 0
 
     def follow(self, kv: KeyValueStore) -> None:
-        for row_id, row in kv.rows_from(self.next_row):
+        for row_id, row in kv.rows.scan(self.next_row):
             self.changes[key_of(row)].append((row_id, row))
             self.next_row = row_id + 1
 
@@ -428,7 +428,7 @@ def test_each_way_leads_to_the_same_state(tmp_path: Path, first: int) -> None:
 def _trust_half_a_revision(
     self: KeyValueStore, revision: int, key: bytes, range_end: bytes
 ) -> bool:
-    recent = self._recent
+    recent = self.recent
     if revision < self.revision and (not recent or recent[0][0] > revision + 1):
         return False
     changed = [name for changed_at, name in recent if changed_at > revision]
@@ -463,7 +463,7 @@ def _key_alone(row: bytes) -> bytes:
 
 _MUTANTS: dict[str, tuple[int, object, str, object]] = {
     "kept answers trust half a revision": (
-        20476, KeyValueStore, "is_unchanged_since", _trust_half_a_revision,
+        20476, range_cache, "_is_unchanged_since", _trust_half_a_revision,
     ),
     "a revision has more changes than it can count": (
         0, KeyValueStore, "_new_deletion_ids", _count_round,

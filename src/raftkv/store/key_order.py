@@ -78,7 +78,7 @@ class KeyOrder:
         else:
             self._firsts[at] = b""
 
-    def dissolve(self, keys_count: int) -> bool:
+    def free(self, keys_count: int) -> bool:
         """Free about so many keys of a set that nobody needs any more; whether they were the last."""
         del self._blocks[-1 - keys_count // limits.BLOCK_KEYS :]
         return not self._blocks

@@ -48,10 +48,10 @@ def find_keys(
     Deleted keys stay in the index until a compaction. It looks at ``keys_max`` keys at most.
     """
     seen = min(wanted, keys_max)
-    keys, row_ids, rest = store.existing_from(first, range_end, revision, seen)
+    keys, row_ids, rest = store.index.page(first, range_end, revision, seen)
     while rest is not None and len(keys) < wanted and seen < keys_max:
         step = min(max(wanted, seen) - len(keys), keys_max - seen)
-        more_keys, more_ids, rest = store.existing_from(rest, range_end, revision, step)
+        more_keys, more_ids, rest = store.index.page(rest, range_end, revision, step)
         keys += more_keys
         row_ids += more_ids
         seen += step
@@ -65,12 +65,12 @@ def read_rows(
 ) -> list[bytes]:
     """The rows of keys as an answer shows them; the first ones only, once ``bytes_max`` were read."""
     if not keys_only:
-        return store.rows(row_ids, bytes_max)
-    rows = store.rows_from_index(keys, row_ids)
+        return store.rows.get_many(row_ids, bytes_max)
+    rows = store.index.encode_keys(keys, row_ids, store.leases.key_lease)
     if all(rows):
         return rows
     missing = [at for at, row in enumerate(rows) if not row]
-    found = store.rows([row_ids[at] for at in missing], bytes_max)
+    found = store.rows.get_many([row_ids[at] for at in missing], bytes_max)
     for at, row in zip(missing, found, strict=False):
         rows[at] = without_value(row)
     return rows if len(found) == len(missing) else rows[: missing[len(found)]]

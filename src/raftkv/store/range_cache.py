@@ -16,7 +16,8 @@ from typing import Final
 
 from etcdwire.messages import RangeRequest
 from raftkv.store import limits
-from raftkv.store.mvcc import KeyValueStore, Origin
+from raftkv.store.index import Origin, bounds_of
+from raftkv.store.mvcc import KeyValueStore
 
 _Question = tuple[bytes, bytes, int, bool, bool]
 _ORIGIN_BYTES: Final = 100
@@ -57,7 +58,7 @@ class RangeCache:
         if found is None:
             if not is_known or self._lists_bytes > limits.CACHE_BYTES_MAX:
                 self._lists, self._lists_bytes, self._lists_revision = {}, 0, store.revision
-            found = sorted(store.origins(key, range_end), key=itemgetter(1))
+            found = sorted(store.index.origins(key, range_end), key=itemgetter(1))
             self._lists[key, range_end] = found
             self._lists_bytes += len(key) + len(range_end) + (1 + len(found)) * _ORIGIN_BYTES
         return found
@@ -72,7 +73,7 @@ class RangeCache:
             return None
         revision, body = known
         if revision != store.revision:
-            if not store.is_unchanged_since(revision, request.key, request.range_end):
+            if not _is_unchanged_since(store, revision, request.key, request.range_end):
                 del self._bodies[question]
                 self._size_bytes -= _count_bytes(question, body)
                 return None
@@ -102,6 +103,21 @@ class RangeCache:
 def _count_bytes(question: _Question, body: bytes) -> int:
     """The ends of a range may be longer than all that lies between them."""
     return len(question[0]) + len(question[1]) + len(body)
+
+
+def _is_unchanged_since(store: KeyValueStore, revision: int, key: bytes, range_end: bytes) -> bool:
+    """Whether the store's recent changes prove that a range is as it was at an earlier revision."""
+    recent = store.recent
+    # A full queue may have dropped the first changes of its oldest revision.
+    if not recent or recent[0][0] + (len(recent) == recent.maxlen) > revision + 1:
+        return False
+    first, end = bounds_of(key, range_end)
+    for changed_at, name in reversed(recent):
+        if changed_at <= revision:
+            return True
+        if name >= first and (end is None or name < end):
+            return False
+    return True
 
 
 def _question(request: RangeRequest) -> _Question:

@@ -1,7 +1,7 @@
 """A large range in small steps: what is in it, how long the answer is, then the rows.
 
 The walk reads one revision while writes and compactions go on: the store keeps what can be seen at
-that revision until the walk is closed (``KeyValueStore.hold``).
+that revision until the walk is closed (``Compactor.pin``).
 """
 
 from __future__ import annotations
@@ -39,13 +39,24 @@ def walk(store: KeyValueStore, request: RangeRequest) -> RangeWalk:
 class RangeWalk(ABC):
     """One range at one revision."""
 
-    __slots__ = ("_cursor", "_end", "_is_closed", "_matched", "_request", "_row_ids", "_store",
-                 "_taken", "count", "revision", "size_bytes")  # fmt: skip
+    __slots__ = (
+        "_cursor",
+        "_end",
+        "_is_closed",
+        "_matched",
+        "_request",
+        "_row_ids",
+        "_taken",
+        "count",
+        "revision",
+        "size_bytes",
+        "store",
+    )  # fmt: skip
 
     def __init__(self, store: KeyValueStore, request: RangeRequest) -> None:
         """Begin; see ``walk``."""
         store.check_revision(request.revision)
-        self._store = store
+        self.store = store
         self._request = request
         self.revision = request.revision if request.revision > 0 else store.revision
         self._cursor: bytes | None = request.key
@@ -62,18 +73,13 @@ class RangeWalk(ABC):
         """Keys that exist in the range, whatever limit and filters say."""
         self.size_bytes = 0
         """Of the rows in the answer, as fields of it."""
-        store.hold(self.revision)
-
-    @property
-    def store(self) -> KeyValueStore:
-        """Where the rows are now."""
-        return self._store.current
+        store.compactor.pin(self.revision)
 
     def close(self) -> None:
         """Let the store forget this revision."""
         if not self._is_closed:
             self._is_closed = True
-            self._store.release(self.revision)
+            self.store.compactor.unpin(self.revision)
 
     def forget(self, keys_max: int) -> bool:  # noqa: ARG002 - a sorted walk has more
         """After closing, let go of what some more keys left behind; whether that were all."""
@@ -92,7 +98,7 @@ class RangeWalk(ABC):
         """The rows as fields of the answer, in pieces of so many rows or about so many bytes."""
         at = 0
         while at < len(self._row_ids):
-            rows = self.store.rows(self._row_ids[at : at + keys_max], bytes_max)
+            rows = self.store.rows.get_many(self._row_ids[at : at + keys_max], bytes_max)
             at += len(rows)
             yield join_rows(list(map(without_value, rows)) if self._request.keys_only else rows)
 
@@ -158,7 +164,7 @@ class _PlainWalk(RangeWalk):
 class _SortedWalk(RangeWalk):
     """What filters let through, sorted; each step's keys first, then all steps' merged."""
 
-    __slots__ = ("_merged", "_run", "_runs")
+    __slots__ = ("_merged", "_run", "_runs", "_unread")
     _COST = 5
     """Of a key, where a plain walk's is 1: it is decoded and compared."""
 
@@ -168,6 +174,8 @@ class _SortedWalk(RangeWalk):
         """(what to sort by, row id) of this step's keys."""
         self._runs: list[list[tuple[Any, int]]] = []
         """Of all steps; emptied while they are merged."""
+        self._unread: list[int] = []
+        """The rest of the last page of row ids, reversed."""
         self._merged: Iterator[tuple[Any, int]] | None = None
 
     def measure(self, keys_max: int, bytes_max: int) -> bool:
@@ -180,7 +188,7 @@ class _SortedWalk(RangeWalk):
         for seen, (_, row_id) in enumerate(islice(self._merged, keys_max), 1):  # noqa: B007
             row_ids.append(row_id)
             self._taken += 1
-            row = self.store.row(row_id)
+            row = self.store.rows.get(row_id)
             size = size_of_rows([without_value(row) if self._request.keys_only else row])
             self.size_bytes += size
             read += len(row)
@@ -214,27 +222,19 @@ class _SortedWalk(RangeWalk):
             self._merged = heapq.merge(*runs, key=itemgetter(0), reverse=is_reversed)
 
     def _visit(self, keys_max: int, bytes_max: int) -> bool:
-        """Take some more keys; whether that were all."""
-        store = self._store.current
-        assert self._cursor is not None
-        size = seen = 0
-        last = b""
-        rows = store.visible_from(self._cursor, self._end, self.revision, keys_max)
-        for seen, (last, row_id) in enumerate(rows, 1):  # noqa: B007 - needed below
-            if row_id:
-                self.count += 1
-                size += self._take(row_id)
-                if size >= bytes_max:
-                    break
-        else:
-            if seen < keys_max:
-                self._cursor = None
-                return True
-        self._cursor = last + b"\0"
-        return False
+        """Read the next rows; return whether the range is exhausted."""
+        if not self._unread and self._cursor is not None:
+            page = self.store.index.page(self._cursor, self._end, self.revision, keys_max)
+            self._unread, self._cursor = page[1][::-1], page[2]
+            self.count += len(self._unread)
+        while self._unread:
+            bytes_max -= self._take(self._unread.pop())
+            if bytes_max <= 0:
+                break
+        return not self._unread and self._cursor is None
 
     def _take(self, row_id: int) -> int:
-        row = self._store.current.row(row_id)
+        row = self.store.rows.get(row_id)
         value = decode(KeyValue, row)
         if passes(self._request, value.create_revision, value.mod_revision):
             self._run.append((self._sort_key(value, row_id), row_id))
@@ -250,7 +250,7 @@ class _SortedWalk(RangeWalk):
                 return value.create_revision
             case SortTarget.MOD:
                 return value.mod_revision
-        return _Value(self._store, row_id, value.value)
+        return _Value(self.store, row_id, value.value)
 
 
 def _consume(run: list[tuple[Any, int]]) -> Iterator[tuple[Any, int]]:
@@ -267,11 +267,11 @@ class _Value:
     alike and differ are read again to be compared.
     """
 
-    __slots__ = ("_digest", "_head", "_row_id", "_store")
+    __slots__ = ("_digest", "_head", "_row_id", "store")
     _HEAD_BYTES = 64
 
     def __init__(self, store: KeyValueStore, row_id: int, value: bytes) -> None:
-        self._store = store
+        self.store = store
         self._row_id = row_id
         self._head = value[: self._HEAD_BYTES]
         is_whole = len(value) <= self._HEAD_BYTES
@@ -289,4 +289,4 @@ class _Value:
     __hash__ = None  # type: ignore[assignment]
 
     def _whole(self) -> bytes:
-        return decode(KeyValue, self._store.current.row(self._row_id)).value
+        return decode(KeyValue, self.store.rows.get(self._row_id)).value

@@ -14,7 +14,8 @@ from etcdwire.hot import encode_field
 from etcdwire.messages import KeyValue, RangeRequest, SortOrder, SortTarget
 from etcdwire.protobuf import decode, encode_varint
 from raftkv.store import limits
-from raftkv.store.mvcc import ROW_END, KeyValueStore, Origin, main_revision
+from raftkv.store.index import ROW_END, Origin
+from raftkv.store.mvcc import KeyValueStore, main_revision
 from raftkv.store.pages import find_keys, join_rows, read_rows, without_value
 
 _NO_LIMIT: Final = 1 << 40
@@ -86,7 +87,7 @@ def _count(
 
 
 def _read_rows(store: KeyValueStore, row_ids: list[int], bytes_max: int | None) -> list[bytes]:
-    rows = store.rows(row_ids, bytes_max or ROW_END)
+    rows = store.rows.get_many(row_ids, bytes_max or ROW_END)
     if len(rows) < len(row_ids):
         raise LargeAnswerError
     return rows
@@ -98,7 +99,7 @@ def _answer_one(store: KeyValueStore, request: RangeRequest) -> bytes:
         return b""
     if request.count_only:
         return b"\x20\x01"
-    row = store.row(row_ids[0])
+    row = store.rows.get(row_ids[0])
     if request.keys_only:
         row = without_value(row)
     return encode_field(b"\x12", row) + b"\x20\x01"
@@ -167,7 +168,7 @@ def _choose(
 def _origins(store: KeyValueStore, request: RangeRequest, bytes_max: int | None) -> list[Origin]:
     """All keys of a range; of earlier ones only the rows say when they were made."""
     if request.revision <= 0:
-        return store.origins(request.key, request.range_end)
+        return store.index.origins(request.key, request.range_end)
     row_ids = store.row_ids(request.key, request.range_end, request.revision)
     rows = _read_rows(store, row_ids, bytes_max)
     return [(i, *origin_of(row)) for i, row in zip(row_ids, rows, strict=True)]

@@ -196,12 +196,15 @@ def apply_put(store: KeyValueStore, request: PutRequest) -> bytes:
         store.leases.require(request.lease)
     value, lease = request.value, request.lease
     if request.ignore_value or request.ignore_lease:
-        current = store.require(request.key)
+        row = store.latest(request.key)
+        if row is None:
+            raise KEY_NOT_FOUND.copy()
+        current = decode(KeyValue, row)
         value = current.value if request.ignore_value else value
         lease = current.lease if request.ignore_lease else lease
     change = store.put(request.key, value, lease)
     if request.prev_kv and change.previous_id:
-        return encode_field(b"\x12", store.row(change.previous_id))
+        return encode_field(b"\x12", store.rows.get(change.previous_id))
     return b""
 
 
@@ -212,7 +215,7 @@ def apply_delete(store: KeyValueStore, request: DeleteRangeRequest) -> bytes:
         return b""
     parts = [b"\x10" + encode_varint(len(deleted))]
     if request.prev_kv:
-        parts += [encode_field(b"\x1a", store.row(change.previous_id)) for change in deleted]
+        parts += [encode_field(b"\x1a", store.rows.get(change.previous_id)) for change in deleted]
     return b"".join(parts)
 
 
@@ -355,10 +358,10 @@ def _holds(store: KeyValueStore, guard: Compare) -> bool:
     holds, target = _RELATIONS[guard.result], guard.target
     if target in _NUMBERS and not guard.range_end:  # nearly all: the index knows
         place, read = _NUMBERS[target]
-        return holds(store.numbers(guard.key)[place], read(guard) or 0)
+        return holds(store.index.revisions(guard.key)[place], read(guard) or 0)
     row_ids = store.row_ids(guard.key, guard.range_end, 0)
     # One at a time: the values of a range may be more than the memory holds.
-    rows = (decode(KeyValue, store.row(row_id)) for row_id in row_ids) if row_ids else None
+    rows = (decode(KeyValue, store.rows.get(row_id)) for row_id in row_ids) if row_ids else None
     if target == CompareTarget.VALUE:
         # A value that does not exist equals nothing, not even the empty value (etcd's rule).
         return rows is not None and all(holds(row.value, guard.value or b"") for row in rows)
@@ -380,7 +383,7 @@ _NUMBERS: Final[dict[int, tuple[int, Callable[[Compare | KeyValue], Any]]]] = {
         )
     )
 }
-"""Place in ``KeyValueStore.numbers``, and the number in guards and rows alike."""
+"""Place in ``KeyIndex.revisions``, and the number in guards and rows alike."""
 
 
 def list_operations(request: TxnRequest) -> list[RequestOp]:

@@ -55,7 +55,7 @@ def apply_usual_txn(
 
 def _all_hold(store: KeyValueStore, guards: list[Guard]) -> bool:
     for key, target, result, number in guards:
-        if not _RELATIONS[result](store.numbers(key)[_PLACES[target]], number):
+        if not _RELATIONS[result](store.index.revisions(key)[_PLACES[target]], number):
             return False
     return True
 

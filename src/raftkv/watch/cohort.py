@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from itertools import islice
 
 from etcdwire.changes.rows import Row, key_of
-from raftkv.store.mvcc import ROW_END, Change, KeyValueStore, bounds_of, main_revision
+from raftkv.store.index import ROW_END, bounds_of
+from raftkv.store.mvcc import Change, KeyValueStore, main_revision
 from raftkv.store.txn import in_range
 from raftkv.watch import limits
 from raftkv.watch.hub import Interest, Watcher, WatchHub, wants
@@ -69,10 +70,10 @@ class Cohort:
         rows_max = min(limits.INDEXED_ROWS, kv.revision - self.next_revision)
         if rows_max > 0 and not self._is_wide:
             key, end = bounds_of(self.interest.key, self.interest.range_end)
-            found = [one[1] for one in islice(kv.versions_from(key, ROW_END, end), rows_max)]
+            found = [one[1] for one in islice(kv.index.versions(key, ROW_END, end), rows_max)]
             if len(found) < rows_max:
                 missed = sorted(one for one in found if main_revision(one) >= self.next_revision)
-                return ((row_id, kv.row(row_id)) for row_id in missed)
+                return ((row_id, kv.rows.get(row_id)) for row_id in missed)
             self._is_wide = True
         return kv.history(self.next_revision)
 

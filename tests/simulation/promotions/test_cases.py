@@ -376,7 +376,9 @@ def test_no_later_change_hides_that_the_primary_was_replaced(
         standby.follow()
     standby.promote()
     if standby.phase == Phase.PRIMARY:
-        assert standby.cluster.machine.kv.numbers(b"k") == new.machine.kv.numbers(b"k")
+        assert standby.cluster.machine.kv.index.revisions(b"k") == new.machine.kv.index.revisions(
+            b"k"
+        )
         assert count_versions(standby.cluster) == count_versions(new)
     else:
         assert standby.replication.state.fork

@@ -403,7 +403,7 @@ class Standby:
 def count_versions(cluster: Cluster) -> dict[bytes, int]:
     """Of each key, by its rows, as a member of an earlier release does: a missing deletion shows."""
     versions: dict[bytes, int] = {}
-    for row_id, row in cluster.machine.kv.rows_from(0):
+    for row_id, row in cluster.machine.kv.rows.scan(0):
         former = versions.pop(key_of(row), None)
         if not row_id & 1:
             versions[key_of(row)] = origin_of(row)[1] if former is None else former + 1
@@ -688,7 +688,7 @@ class World:
         assert {row.key: row.value for row in found.kvs} == self.expected
         for row in found.kvs:  # comparisons and the next put go by the index
             numbers = (row.mod_revision, row.create_revision, row.version)
-            assert writable[0].machine.kv.numbers(row.key) == numbers
+            assert writable[0].machine.kv.index.revisions(row.key) == numbers
         assert count_versions(writable[0]) == {row.key: row.version for row in found.kvs}
         leases = writable[0].machine.lessor.leases.values()
         assert {lease.lease_id: lease.granted_s for lease in leases} == self.leases

@@ -146,7 +146,7 @@ class Machine:
         self.v2_auth = v2_auth or V2Auth()
         self.alarms = alarms or Alarms()
         self.lessor = lessor or Lessor()
-        kv.use_leases(self.lessor)
+        kv.leases = self.lessor
         self.is_guarded = False
         """Whether commands have to be looked at: auth is on, an alarm, or it is a standby."""
         self.standby = standby or StandbyState()
@@ -203,7 +203,7 @@ class Machine:
         self._note_guards()
 
     def _row(self, row_id: int) -> bytes:
-        return self.kv.row(row_id)
+        return self.kv.rows.get(row_id)
 
     def replace(self, other: Machine) -> None:
         """Go on from an installed snapshot; watchers stay and are caught up by their owner.
@@ -214,7 +214,9 @@ class Machine:
         self.kv, self.feed, self.scrub = other.kv, None, _NO_SCRUB
         self.tree.dissolve()
         self.tree = other.tree
-        other.hub = WatchHub(other.kv.row)  # its own refers to it, and so keeps all: see ADR 17
+        other.hub = WatchHub(
+            other.kv.rows.get
+        )  # its own refers to it, and so keeps all: see ADR 17
         is_other_history = has_broken_off(self.standby, other.standby)
         if is_other_history:
             self.stranded = self.stranded or []
@@ -441,7 +443,7 @@ class Machine:
                 revision = kv.commit()
             self._publish(revision)
             return revision, body
-        change = kv.put_alone(*usual)
+        change = kv.put_and_commit(*usual)
         self.chain = crc32(change.row, self.chain)
         self._rows.append(change)
         if self.hub.watchers_count or self.feed is not None:
@@ -621,13 +623,13 @@ class Machine:
         self.stranded = [*(self.stranded or ()), *self.hub.take_all(self.kv.revision)]
         self.end_leases(list(self.lessor.leases), is_forced=True)
         self.kv, self.feed, self.scrub = KeyValueStore(NoRows()), None, _NO_SCRUB
-        self.kv.use_leases(self.lessor)
+        self.kv.leases = self.lessor
         self._rows = []
         self.is_emptied = True
 
     def repeat(self, rows: Iterable[tuple[int, bytes]]) -> None:
         """Add the rows of one revision, or of a part of one."""
-        self.kv.repeat(rows)
+        self.kv.replay(rows)
         self._publish(self.kv.revision)
 
     def end_leases(self, lease_ids: Iterable[int], *, is_forced: bool = False) -> None:

@@ -15,6 +15,7 @@ from etcdwire.changes.rows import REVISION_SHIFT, key_of
 from etcdwire.errors import COMPACTED, FUTURE_REVISION
 from etcdwire.hot import encode_field
 from raftkv.store import limits
+from raftkv.store.index import last_row_id
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.checksum import crc32c
 
@@ -45,17 +46,17 @@ class KeyValueHash:
     def hold(self) -> None:
         """Keep the rows that count now, whatever is compacted, until ``release``."""
         self._is_held = True
-        self._store.current.hold(self.compact_revision)
+        self._store.compactor.pin(self.compact_revision)
 
     def release(self) -> None:
         """End a ``hold``, if there is one."""
         if self._is_held:
             self._is_held = False
-            self._store.current.release(self.compact_revision)
+            self._store.compactor.unpin(self.compact_revision)
 
     def is_of(self, store: KeyValueStore) -> bool:
         """Whether this store's rows are hashed."""
-        return self._store.current is store
+        return self._store is store
 
     @property
     def value(self) -> int:
@@ -68,7 +69,7 @@ class KeyValueHash:
         Raises:
             RequestError: the revision was compacted meanwhile.
         """
-        store = self._store.current
+        store = self._store
         if store.compact_revision != self.compact_revision and not self._is_held:
             if store.compact_revision > self.revision:
                 raise COMPACTED.copy()
@@ -77,8 +78,8 @@ class KeyValueHash:
             self._crc = crc32c(b"key")
         parts: list[bytes] = []
         rows_left, bytes_left = limits.HASH_SLICE_ROWS, limits.HASH_SLICE_BYTES
-        is_done = True
-        for row_id, row in store.rows_from(self._next):
+        is_done, until = True, last_row_id(self.revision)
+        for row_id, row in store.rows.scan(self._next):
             main = row_id >> REVISION_SHIFT
             if main > self.revision:
                 break
@@ -87,7 +88,7 @@ class KeyValueHash:
                 break
             rows_left -= 1
             bytes_left -= len(row)
-            if main <= self.compact_revision and not store.is_visible(row_id, row, self.revision):
+            if main <= self.compact_revision and store.index.find(key_of(row), until) != row_id:
                 continue
             parts.append(_REVISION.pack(main, 0x5F, (row_id & _PLACE_MASK) >> 1))
             if row_id & 1:

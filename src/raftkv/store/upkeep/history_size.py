@@ -43,15 +43,15 @@ class HistorySize:
 
     def is_of(self, store: KeyValueStore) -> bool:
         """Whether this store is measured."""
-        return self._store.current is store
+        return self._store is store
 
     def measure(self, until: int) -> bool:
         """Measure one slice; return whether all history up to this revision is measured."""
-        self._store = store = self._store.current
+        store = self._store
         self._drop_compacted(store.compact_revision)
         end = until + 1 << REVISION_SHIFT
         rows_left, bytes_left = limits.HISTORY_SLICE_ROWS, limits.HISTORY_SLICE_BYTES
-        for row_id, row in store.rows_from(self._next) if self._next < end else ():
+        for row_id, row in store.rows.scan(self._next) if self._next < end else ():
             if row_id >= end:
                 break
             if rows_left <= 0 or bytes_left <= 0:
@@ -59,7 +59,7 @@ class HistorySize:
                 return False
             freed = count_stored_bytes(len(row)) if row_id & 1 else 0
             if previous := store.previous_id(key_of(row), row_id):
-                freed += count_stored_bytes(len(store.row(previous)))
+                freed += count_stored_bytes(len(store.rows.get(previous)))
             if freed:
                 self._add(row_id >> REVISION_SHIFT, freed)
             rows_left -= 1

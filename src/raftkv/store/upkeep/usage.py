@@ -8,7 +8,8 @@ from typing import Final
 from etcdwire.key_ranges import prefix_end
 from etcdwire.own_services.usage import UsageGroup, UsageRequest
 from raftkv.store import limits
-from raftkv.store.mvcc import ROW_END, KeyValueStore
+from raftkv.store.index import ROW_END
+from raftkv.store.mvcc import KeyValueStore
 
 _KUBERNETES: Final = b"/registry/"
 _DOT: Final = ord(".")
@@ -58,8 +59,8 @@ class UsageCount:
     def step(self) -> bool:
         """Count some rows; whether the page is complete."""
         rows_left, bytes_left = limits.USAGE_STEP_ROWS, limits.USAGE_STEP_BYTES
-        store = self._store.current
-        rows = store.versions_from(self.next_key, self._counted_from, self._end)
+        store = self._store
+        rows = store.index.versions(self.next_key, self._counted_from, self._end)
         for key, row_id, is_newest in rows:
             if key != self.next_key:
                 self.next_key, self._counted_from = key, ROW_END
@@ -68,7 +69,7 @@ class UsageCount:
             if rows_left <= 0 or bytes_left <= 0:
                 return False
             self._counted_from = row_id
-            size = len(store.row(row_id))
+            size = len(store.rows.get(row_id))
             rows_left -= 1
             bytes_left -= size
             self._rows_left -= 1

@@ -60,7 +60,7 @@ def test_a_large_range_takes_many_turns_and_says_its_length_first() -> None:
     assert len(found.kvs) == KEYS
     assert not found.more
     assert turns > KEYS // limits.KEYS_PER_STEP
-    assert not member.machine.kv._held
+    assert not member.machine.kv.compactor._pinned
 
 
 def test_a_sorted_range_forgets_in_many_turns_what_its_limit_left() -> None:
@@ -105,7 +105,7 @@ def test_an_answer_that_no_message_can_hold_is_refused_and_keeps_no_history() ->
     walk.size_bytes += 1 << 32  # as if the values were large
     member.deliver()
     assert b"larger than max" in ended[0]
-    assert not member.machine.kv._held
+    assert not member.machine.kv.compactor._pinned
     (line,) = sink.lines()
     assert (line["key"], line["keys"], line["result"]) == ("k", 0, "the answer was too large")
 
@@ -251,7 +251,7 @@ def test_who_stops_taking_altogether_loses_the_answer_and_pins_nothing() -> None
     for _ in range(int(large_ranges.STALLED_S / choose_pause_s(1)) + 50):
         member.run_later()
     assert stream.error is not None
-    assert not member.machine.kv._held
+    assert not member.machine.kv.compactor._pinned
 
 
 @pytest.mark.parametrize(
@@ -269,7 +269,7 @@ def test_work_ends_when_the_caller_gives_up(method: str, asked: Message) -> None
     answer.closed()
     member.run_later()
     assert not member.later
-    assert not member.machine.kv._held
+    assert not member.machine.kv.compactor._pinned
     assert (answer.body, answer.error) == (None, None)
 
 
@@ -312,10 +312,10 @@ def test_a_transaction_that_only_reads_takes_turns_and_sees_one_revision(
     member.must("DeleteRange", m.DeleteRangeRequest(b"k01", b"l"), m.DeleteRangeResponse)
     member.must("Compact", m.CompactionRequest(kv.revision), m.CompactionResponse)
     while member.later:
-        kv.forget_slice(KEYS)
+        kv.compactor.prune(KEYS)
         member.run_later()
     assert answer.body == member.headers.encode(revision, member.term) + body
-    assert not kv._held
+    assert not kv.compactor._pinned
 
 
 @pytest.mark.parametrize("trouble", ["given up", "snapshot"])
@@ -324,14 +324,14 @@ def test_a_transaction_that_cannot_be_answered_reads_no_more(trouble: str) -> No
     kv = member.machine.kv
     answer = member.call("Txn", reading_txn())
     member.run_later()
-    assert kv._held
+    assert kv.compactor._pinned
     if trouble == "snapshot":
         member.machine.replace(filled().machine)
     else:
         assert answer.closed is not None
         answer.closed()
     member.run_later()
-    assert not kv._held
+    assert not kv.compactor._pinned
     assert answer.body is None
     assert (answer.error is not None) == (trouble == "snapshot")
 

@@ -143,7 +143,7 @@ def tell(seed: int, method: str) -> int:
             member.do_one()
         member.deliver()
         holders = [one.key for one in candidates if one.is_holding]
-        queue = sorted((kv.numbers(one.key)[1], one.key) for one in candidates)
+        queue = sorted((kv.index.revisions(one.key)[1], one.key) for one in candidates)
         first = [key for created, key in queue if created][:1]
         assert holders in ([], first), f"seed {seed}"
         first_since = {key: first_since.get(key, kv.revision) for key in first}

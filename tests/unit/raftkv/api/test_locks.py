@@ -13,8 +13,10 @@ from raftkv.api.waiters import ResultWaiter
 from raftkv.replica.codecs.commands import encode_grant
 from raftkv.replica.effects import Rejected, Rejection
 from raftkv.replica.state.machine import Machine
+from raftkv.store.index import NEWEST, Origin, Page, bounds_of
 from raftkv.store.interfaces import NoRows
-from raftkv.store.mvcc import KeyValueStore, Origin
+from raftkv.store.memory_index import MemoryIndex
+from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.v2.tree import TreeV2
 from tests.kit.one_member import Answer, OneMember, Stream
 
@@ -270,18 +272,22 @@ def test_observers_see_every_leader_and_value() -> None:
     assert not member.machine.hub.watchers_count
 
 
-class CountingStore(KeyValueStore):
+class CountingIndex(MemoryIndex):
     """Counts the keys that are looked through."""
 
     looked_count = 0
 
     def origins(self, key: bytes, range_end: bytes) -> list[Origin]:
-        self.looked_count += self.keys_at_most(key, range_end)
+        self.looked_count += self.count_at_most(*bounds_of(key, range_end))
         return super().origins(key, range_end)
 
-    def row_ids(self, key: bytes, range_end: bytes, revision: int) -> list[int]:
-        self.looked_count += self.keys_at_most(key, range_end)
-        return super().row_ids(key, range_end, revision)
+    def page(self, key: bytes, range_end: bytes, revision: int, keys_max: int) -> Page:
+        self.looked_count += min(keys_max, self.count_at_most(*bounds_of(key, range_end)))
+        return super().page(key, range_end, revision, keys_max)
+
+    def find(self, key: bytes, until: int = NEWEST) -> int:
+        self.looked_count += 1
+        return super().find(key, until)
 
 
 class Batching(OneMember):
@@ -289,7 +295,8 @@ class Batching(OneMember):
 
     def __init__(self) -> None:
         super().__init__()
-        self.store = CountingStore(NoRows())
+        self.store = KeyValueStore(NoRows())
+        self.store.index = CountingIndex(self.store.rows)
         self.machine = Machine(self.store, TreeV2())
         self.proposed: list[tuple[bytes, ResultWaiter]] = []
 
@@ -303,7 +310,7 @@ class Batching(OneMember):
             for waiter, result in [(waiter, self.apply(command)) for command, waiter in batch]:
                 waiter.applied(result)
             self.deliver()
-        count, self.store.looked_count = self.store.looked_count, 0
+        count, self.store.index.looked_count = self.store.index.looked_count, 0
         return count
 
 
@@ -328,4 +335,4 @@ def test_a_crowd_shares_each_look_at_its_queue() -> None:
         assert call.closed is not None
         call.closed()
     assert member.count_looked() <= 10 * count
-    assert member.store.live_count == 2
+    assert member.store.index.live_count == 2

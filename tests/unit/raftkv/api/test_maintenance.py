@@ -8,7 +8,6 @@ from etcdwire import messages as m
 from etcdwire.errors import NO_SPACE, Code
 from raftkv.api.versions import API_VERSION, CLUSTER_VERSION
 from raftkv.store import limits
-from raftkv.store.large import LargeStore
 from tests.kit.one_member import OneMember
 from tests.kit.rows import DictRows
 
@@ -75,7 +74,8 @@ def test_a_hash_goes_on_when_the_index_moves_into_the_files(
     answer = member.call("HashKV", m.HashKVRequest())
     member.run_later()
     assert answer.body is None
-    member.machine.kv = LargeStore.continuing(member.machine.kv, DictRows())
+    member.machine.kv.rows.view = DictRows()
+    member.machine.kv.use_lmdb_index(member.machine.kv.index.live_count, 0)
     while member.later:
         member.run_later()
     assert answer.body is not None

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from etcdwire.changes.rows import lease_of
 from etcdwire.errors import RequestError
 from raftkv.backend.schema import Table
 from raftkv.lease import limits
@@ -19,7 +20,6 @@ from raftkv.replica.codecs.commands import (
     encode_revoke,
 )
 from raftkv.replica.state.machine import Machine
-from raftkv.store.mvcc import lease_of
 from raftkv.values import Index, Term
 from tests.kit.one_member import new_machine
 
@@ -42,7 +42,7 @@ def apply(machine: Machine, command: bytes) -> object:
 
 def attached(machine: Machine) -> dict[bytes, int]:
     """What the rows say."""
-    return dict(machine.kv.leased_keys())
+    return dict(machine.kv.index.leased_keys())
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -78,7 +78,7 @@ def test_keys_hang_on_what_their_rows_say(seed: int) -> None:
             else:
                 stored[name] = row
         loaded = Lessor.load(stored.items())
-        loaded.attach_all(machine.kv.leased_keys())
+        loaded.attach_all(machine.kv.index.leased_keys())
         assert {i: x.granted_s for i, x in loaded.leases.items()} == {
             i: x.granted_s for i, x in lessor.leases.items()
         }

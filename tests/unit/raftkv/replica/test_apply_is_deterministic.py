@@ -39,14 +39,14 @@ class Applier:
         rows = [(change.row_id.to_bytes(8, "big"), change.row) for change in taken.rows]
         if taken.is_anew:
             self.environment.clear(Table.ROWS)
-            self.machine.kv.use_view(self.view)
+            self.machine.kv.rows.view = self.view
         self.environment.append_rows(Table.ROWS, rows)
         others = [(Table.V2, n.to_bytes(8, "big"), row) for n, row in taken.v2.items()]
         meta = meta_rows(index, term, b"", self.machine)
         self.environment.write_rows([*others, *taken.others, *meta])
         self.environment.commit()
         self.view.view.renew()
-        self.machine.kv.forget_flushed([change.row_id for change in taken.rows])
+        self.machine.kv.mark_flushed([change.row_id for change in taken.rows])
         self.flushed, self.term = Index(index), Term(term)
 
     def crash(self) -> None:
@@ -73,7 +73,7 @@ def test_members_that_differ_in_all_else_apply_alike(
         highest = max(highest, plain.machine.kv.revision)  # a standby may begin anew at the end
         prepare_busy(busy, chance, number)
         busy.machine.apply(*entry, True)
-        busy.machine.kv.forget_slice(100)
+        busy.machine.kv.compactor.prune(100)
         apply_and_crash(crashing, log, chance)
         if number % 20 == 0 or number == ENTRIES:
             expected = state_of(plain.machine)

@@ -109,8 +109,8 @@ def test_rows_bring_revisions_versions_and_leases() -> None:
     repeat(standby, primary, before)
     assert standby.hash() == primary.hash()
     for key in (b"a", b"b"):
-        assert standby.machine.kv.numbers(key) == primary.machine.kv.numbers(key)
-    assert standby.machine.kv.live_count == 2
+        assert standby.machine.kv.index.revisions(key) == primary.machine.kv.index.revisions(key)
+    assert standby.machine.kv.index.live_count == 2
     assert list(standby.machine.lessor.leases[5].keys) == [b"b"]
 
 

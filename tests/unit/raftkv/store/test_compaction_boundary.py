@@ -46,8 +46,8 @@ def compacted(forgets: bool = True) -> KeyValueStore:
     store = KeyValueStore(DictRows())
     write(store)
     store.compact(COMPACTED_AT)
-    while forgets and store.has_garbage:
-        store.forget_slice(1)
+    while forgets and store.compactor.has_garbage:
+        store.compactor.prune(1)
     return store
 
 
@@ -55,8 +55,8 @@ def loaded() -> KeyValueStore:
     rows = DictRows()
     rows.rows.update(compacted().history(0))
     store = KeyValueStore.load(rows, 8, COMPACTED_AT)
-    while store.has_garbage:
-        for row_id in store.forget_slice(1):
+    while store.compactor.has_garbage:
+        for row_id in store.compactor.prune(1):
             del rows.rows[row_id]
     return store
 
@@ -69,7 +69,7 @@ def watch(store: KeyValueStore, first: int) -> list[Event] | int:
     """The events from a revision on, or the compacted revision that the watch was ended with."""
     member, stream = OneMember(), Stream()
     member.machine.kv = store
-    member.machine.hub._row_of = store.row
+    member.machine.hub._row_of = store.rows.get
     watching = WatchStream(member, stream, Caller())  # type: ignore[arg-type]
     create = m.WatchCreateRequest(b"\0", b"\0", first, prev_kv=True)
     watching.receive(encode(m.WatchRequest(create_request=create)))
@@ -134,7 +134,7 @@ def test_all_hash_the_same(revision: int) -> None:
     hashes = set()
     without = loaded()
     tombstone = next(row_id for row_id, _ in without.history(5) if row_id & 1)
-    without._view.rows.pop(tombstone)  # type: ignore[attr-defined]
+    without.rows.view.rows.pop(tombstone)  # type: ignore[attr-defined]
     for store in (*(make() for make in STORES), without):
         work = KeyValueHash(store, revision)
         while not work.step():

@@ -58,7 +58,9 @@ def test_the_size_is_what_a_compaction_frees(seed):
 
     def compact(revision):
         store.compact(revision)
-        return sum(count_stored_bytes(len(store.row(one))) for one in store.forget_slice(10**6))
+        return sum(
+            count_stored_bytes(len(store.rows.get(one))) for one in store.compactor.prune(10**6)
+        )
 
     freed = compact(history.find_revision(size // 2))
     assert freed == pytest.approx(size / 2, rel=0.03)

@@ -36,7 +36,7 @@ def test_a_step_reads_its_share_however_large_the_rows_are() -> None:
         pass
     flushed = store.changes[: VALUES // 2]  # the rest is read from memory
     rows.rows.update((change.row_id, change.row) for change in flushed)
-    store.forget_flushed([change.row_id for change in flushed])
+    store.mark_flushed([change.row_id for change in flushed])
 
     sliced = KeyValueHash(store, 0)
     steps, is_done = 0, False

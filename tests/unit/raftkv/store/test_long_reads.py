@@ -13,7 +13,7 @@ from etcdwire.own_services.usage import UsageRequest
 from etcdwire.protobuf import encode
 from raftkv.backend import limits as backend_limits
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
-from raftkv.store.large import LargeStore
+from raftkv.store.lmdb_index import LmdbIndex
 from raftkv.store.range_walk import RangeWalk, walk
 from raftkv.store.upkeep.usage import UsageCount
 from raftkv.values import Index, Term
@@ -32,7 +32,7 @@ class Reading:
         kv = member.machine.kv
         request = chance.choice(REQUESTS)
         self.walk: RangeWalk = walk(kv, request)
-        rows = kv.rows(kv.row_ids(request.key, request.range_end, 0))
+        rows = kv.rows.get_many(kv.row_ids(request.key, request.range_end, 0))
         self.expected = sorted(encode_field(b"\x12", row) for row in rows)
         self.seen: list[bytes] = []
         self.is_measured = False
@@ -81,10 +81,10 @@ def test_a_range_under_way_survives_what_the_store_does(
     while readings:
         readings = [reading for reading in readings if not reading.step()]
     assert was_moved_under_readings
-    assert isinstance(member.machine.kv, LargeStore)
+    assert isinstance(member.machine.kv.index, LmdbIndex)
     member.run(5)
     member.run(5)
-    assert not member.machine.kv.has_garbage, "nobody holds an old revision any more"
+    assert not member.machine.kv.compactor.has_garbage, "nobody holds an old revision any more"
     member.close()
 
 
@@ -101,7 +101,7 @@ def test_statistics_go_on_when_the_index_moves_into_the_files(
     for number in range(2, 6):
         member.apply((Index(number), Term(1), [puts[0]]))
         member.run(1)
-    assert isinstance(member.machine.kv, LargeStore)
+    assert isinstance(member.machine.kv.index, LmdbIndex)
     while not count.step():
         pass
     assert sum(group.keys for group in count.groups.values()) == 9

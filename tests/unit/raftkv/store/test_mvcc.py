@@ -13,8 +13,9 @@ from etcdwire.errors import RequestError
 from etcdwire.messages import KeyValue, RangeRequest, RangeResponse
 from etcdwire.protobuf import decode
 from raftkv.store import limits
+from raftkv.store.index import ROW_END
 from raftkv.store.key_order import KeyOrder
-from raftkv.store.mvcc import ROW_END, KeyValueStore, main_revision
+from raftkv.store.mvcc import KeyValueStore, main_revision
 from raftkv.store.ranges import answer_range
 from tests.kit.rows import DictRows
 
@@ -64,7 +65,7 @@ class Model:
 
 @settings(max_examples=150, deadline=None)
 @given(STEPS)
-def test_equals_a_dictionary_with_history(steps: list[tuple[Any, ...]]) -> None:
+def test_store_matches_a_dictionary_model(steps: list[tuple[Any, ...]]) -> None:
     rows = DictRows()
     store, model = KeyValueStore(rows), Model()
     for step in steps:
@@ -85,8 +86,8 @@ def test_equals_a_dictionary_with_history(steps: list[tuple[Any, ...]]) -> None:
             flushed = [change.row_id for change in store.changes]
             rows.rows.update({change.row_id: change.row for change in store.changes})
             store.changes = []
-            store.forget_flushed(flushed)
-            for row_id in store.forget_slice(3):
+            store.mark_flushed(flushed)
+            for row_id in store.compactor.prune(3):
                 del rows.rows[row_id]
             if step[0] == "reload":
                 store = KeyValueStore.load(rows, store.revision, store.compact_revision)
@@ -104,7 +105,7 @@ def test_equals_a_dictionary_with_history(steps: list[tuple[Any, ...]]) -> None:
         assert [kv.key for kv in response.kvs] == sorted(model.history[revision])
 
 
-def test_history_names_every_change_once_across_a_flush() -> None:
+def test_history_yields_every_change_once_across_a_flush() -> None:
     rows = DictRows()
     store = KeyValueStore(rows)
     for i in range(10):
@@ -113,14 +114,14 @@ def test_history_names_every_change_once_across_a_flush() -> None:
         store.commit()
         if i == 5:
             rows.rows.update({c.row_id: c.row for c in store.changes})
-            store.forget_flushed([c.row_id for c in store.changes[:3]])
+            store.mark_flushed([c.row_id for c in store.changes[:3]])
     got = [(main_revision(i), decode(KeyValue, row).value) for i, row in store.history(4)]
     assert got == [(r, b"%d" % (r - 2)) for r in range(4, 12)]
 
 
 def test_future_and_compacted_revisions_are_refused() -> None:
     store = KeyValueStore(DictRows())
-    store.compact_revision = 5
+    store.compactor.revision = 5
     store.revision = 9
     with pytest.raises(RequestError, match="future revision"):
         store.check_revision(10)
@@ -178,7 +179,7 @@ def test_key_order_over_many_blocks() -> None:
     )
 
 
-def test_compaction_leaves_one_row_per_living_key_and_none_of_the_dead() -> None:
+def test_compaction_keeps_one_row_per_live_key() -> None:
     rows = DictRows()
     store = KeyValueStore(rows)
     for i in range(50):
@@ -189,10 +190,10 @@ def test_compaction_leaves_one_row_per_living_key_and_none_of_the_dead() -> None
     store.delete_range(b"k0", b"")
     store.commit()
     rows.rows.update({c.row_id: c.row for c in store.changes})
-    store.forget_flushed([c.row_id for c in store.changes])
+    store.mark_flushed([c.row_id for c in store.changes])
     store.compact(store.revision)
-    while store.has_garbage:
-        for row_id in store.forget_slice(2):
+    while store.compactor.has_garbage:
+        for row_id in store.compactor.prune(2):
             del rows.rows[row_id]
     assert len(rows.rows) == 5, "the deletion at the compacted revision is still needed"
     store.begin()
@@ -200,11 +201,11 @@ def test_compaction_leaves_one_row_per_living_key_and_none_of_the_dead() -> None
     store.commit()
     rows.rows.update({c.row_id: c.row for c in store.changes[-1:]})
     store.compact(store.revision)
-    while store.has_garbage:
-        for row_id in store.forget_slice(2):
+    while store.compactor.has_garbage:
+        for row_id in store.compactor.prune(2):
             del rows.rows[row_id]
     assert len(rows.rows) == 4
-    assert len(store._index) == 4
+    assert len(store.index._histories) == 4
     again = KeyValueStore.load(rows, store.revision, store.compact_revision)
     for other in (store, again):
         got = decode(RangeResponse, answer_range(other, RangeRequest(b"\0", b"\0")))
@@ -216,7 +217,7 @@ def test_compaction_leaves_one_row_per_living_key_and_none_of_the_dead() -> None
         ]
 
 
-def test_a_store_is_loaded_as_it_was() -> None:
+def test_load_rebuilds_the_same_index() -> None:
     chance = random.Random(11)
     view = DictRows()
     store = KeyValueStore(view)
@@ -231,10 +232,10 @@ def test_a_store_is_loaded_as_it_was() -> None:
         store.commit()
     view.rows.update({change.row_id: change.row for change in store.changes})
     loaded = KeyValueStore.load(view, store.revision, 0)
-    assert list(loaded.versions_from(b"", ROW_END, None)) == list(
-        store.versions_from(b"", ROW_END, None)
+    assert list(loaded.index.versions(b"", ROW_END, None)) == list(
+        store.index.versions(b"", ROW_END, None)
     )
-    assert loaded.origins(b"", b"\0") == store.origins(b"", b"\0")
+    assert loaded.index.origins(b"", b"\0") == store.index.origins(b"", b"\0")
     assert loaded.revision == store.revision
     for key in keys:  # what is written next goes on from the right version
         for one in (store, loaded):
@@ -244,7 +245,7 @@ def test_a_store_is_loaded_as_it_was() -> None:
         assert loaded.latest(key) == store.latest(key)
 
 
-def test_a_key_with_a_long_history_is_forgotten_in_slices_too() -> None:
+def test_long_history_is_pruned_in_several_steps() -> None:
     rows = DictRows()
     store = KeyValueStore(rows)
     for _ in range(100):
@@ -252,11 +253,11 @@ def test_a_key_with_a_long_history_is_forgotten_in_slices_too() -> None:
         store.put(b"hot", b"x", 0)
         store.commit()
     rows.rows.update({c.row_id: c.row for c in store.changes})
-    store.forget_flushed([c.row_id for c in store.changes])
+    store.mark_flushed([c.row_id for c in store.changes])
     store.compact(store.revision - 10)
     slices: list[list[int]] = []
-    while store.has_garbage:
-        slices.append(store.forget_slice(7))
+    while store.compactor.has_garbage:
+        slices.append(store.compactor.prune(7))
         for row_id in slices[-1]:
             del rows.rows[row_id]
         store = KeyValueStore.load(rows, store.revision, store.compact_revision)

@@ -16,7 +16,7 @@ from raftkv.backend import limits as backend_limits
 from raftkv.replica.codecs.commands import CommandKind, encode_compact
 from raftkv.store import limits
 from raftkv.store.interfaces import NoRows
-from raftkv.store.large import LargeStore
+from raftkv.store.lmdb_index import LmdbIndex
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.range_walk import walk
 from raftkv.store.ranges import LargeAnswerError, answer_range
@@ -105,7 +105,7 @@ def modelled(
     for key in KEYS[::3]:
         made.put(key)
         made.member.run(1)
-    assert isinstance(made.store, LargeStore) == (request.param == "on disk")
+    assert isinstance(made.store.index, LmdbIndex) == (request.param == "on disk")
     yield made
     made.member.close()
 
@@ -170,7 +170,7 @@ def test_keys_only_reads_no_row_from_an_index_in_memory() -> None:
     store.begin()
     store.put(b"key", b"value", 0)
     store.commit()
-    store.forget_flushed([change.row_id for change in store.changes])  # the view does not have it
+    store.mark_flushed([change.row_id for change in store.changes])  # the view does not have it
     answer = answer_range(store, m.RangeRequest(b"a", b"z", keys_only=True))
     assert decode(m.RangeResponse, answer).kvs == [m.KeyValue(b"key", 2, 2, 1)]
 

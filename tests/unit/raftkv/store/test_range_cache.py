@@ -120,7 +120,7 @@ def test_lists_by_age_are_those_of_now() -> None:
                 chance.choice([b"a", b"b"]), b"c", sort_target=SortTarget.CREATE
             )
             found = cache.list_by_age(store, request.key, request.range_end)
-            rows = [decode(KeyValue, store.row(row_id)) for row_id, _, _ in found]
+            rows = [decode(KeyValue, store.rows.get(row_id)) for row_id, _, _ in found]
             assert rows == decode(RangeResponse, answer_range(store, request)).kvs
 
 

@@ -77,8 +77,8 @@ def test_equal_long_values_are_not_read_to_be_compared(monkeypatch: pytest.Monke
         store.put(b"k%04d" % (number * 7 % 2000), bytes(300), 0)
         store.commit()
     reads: list[int] = []
-    read = store.row
-    monkeypatch.setattr(KeyValueStore, "row", lambda _, i: reads.append(i) or read(i))
+    read = store.rows.get
+    monkeypatch.setattr(store.rows, "get", lambda i: reads.append(i) or read(i))
     walked = walk(store, RangeRequest(b"k", b"l", sort_target=SortTarget.VALUE))
     while not walked.measure(100, 1 << 20):
         pass
@@ -96,9 +96,9 @@ def test_large_values_do_not_have_their_keys_looked_up_again_and_again(
     request = RangeRequest(b"k", b"l")
     wanted = answer_range(store, request)
     looked_up: list[int] = []
-    find = store.existing_from
+    find = store.index.page
     monkeypatch.setattr(
-        KeyValueStore, "existing_from", lambda _, *span: looked_up.append(span[-1]) or find(*span)
+        store.index, "page", lambda *span: looked_up.append(span[-1]) or find(*span)
     )
     walked = walk(store, request)
     while not walked.measure(1000, 10_000):
@@ -108,8 +108,8 @@ def test_large_values_do_not_have_their_keys_looked_up_again_and_again(
 
 
 def forget_all(store: KeyValueStore, rows: DictRows) -> None:
-    while store.has_garbage:
-        for row_id in store.forget_slice(7):
+    while store.compactor.has_garbage:
+        for row_id in store.compactor.prune(7):
             rows.rows.pop(row_id, None)
 
 
@@ -124,8 +124,8 @@ def test_a_slow_walk_holds_up_no_compaction(seed: int) -> None:
     slow = walk(store, request)
     for _ in range(3):
         write(store, chance, 100)
-        rows.rows.update(store._overlay)
-        store.forget_flushed(list(store._overlay))
+        rows.rows.update(store.rows.overlay)
+        store.mark_flushed(list(store.rows.overlay))
         store.compact(chance.randrange(store.compact_revision + 1, store.revision + 1))
         slow.measure(20, 2000)
         forget_all(store, rows)
@@ -140,7 +140,7 @@ def test_a_slow_walk_holds_up_no_compaction(seed: int) -> None:
     again = KeyValueStore.load(rows, store.revision, store.compact_revision)
     forget_all(again, rows)
     for one in (again, store):
-        assert {i for ids in one._index.values() for i in ids[2:]} == rows.rows.keys()
+        assert {i for ids in one.index._histories.values() for i in ids[2:]} == rows.rows.keys()
     assert answer_range(again, request) == answer_range(store, request)
 
 
@@ -150,21 +150,21 @@ def test_rows_are_the_same_wherever_they_are() -> None:
     write(store, random.Random(5), 2000)
     request = RangeRequest(b"k", b"l")
     expected = answer_range(store, request)
-    for row_id in sorted(store._overlay)[::3]:
-        view.rows[row_id] = store.row(row_id)
-    store.forget_flushed(list(view.rows))
+    for row_id in sorted(store.rows.overlay)[::3]:
+        view.rows[row_id] = store.rows.get(row_id)
+    store.mark_flushed(list(view.rows))
     assert answer_range(store, request) == expected
     assert answer_range(store, request, 1 << 30) == expected
-    for row_id in sorted(store._overlay):
-        view.rows[row_id] = store.row(row_id)
-    store.forget_flushed(list(view.rows))
+    for row_id in sorted(store.rows.overlay):
+        view.rows[row_id] = store.rows.get(row_id)
+    store.mark_flushed(list(view.rows))
     assert answer_range(store, request, 1 << 30) == expected
 
 
 def test_a_row_that_is_missing_is_named() -> None:
     store = KeyValueStore(DictRows())
     write(store, random.Random(5), 10)
-    store.forget_flushed(list(store._overlay))
+    store.mark_flushed(list(store.rows.overlay))
     with pytest.raises(LookupError, match="in the index but not in the backend"):
         answer_range(store, RangeRequest(b"k", b"l"))
 
@@ -189,6 +189,6 @@ def test_too_many_bytes_are_noticed_before_they_are_put_together() -> None:
 def test_keys_of_a_range_are_counted(first: bytes, end: bytes | None) -> None:
     store = KeyValueStore(NoRows())
     write(store, random.Random(6), 4000)
-    order = store._order
+    order = store.index._order
     names = [k for k in order.scan(b"", None) if first <= k and (end is None or k < end)]
     assert order.count(first, end) == len(names)

@@ -41,8 +41,8 @@ def test_pages_and_steps_count_each_row_once(seed, monkeypatch) -> None:
             store.put(key, b"x" * chance.randrange(50), 0)
         store.commit()
     whole = count(store)
-    assert sum(group.keys for group in whole.values()) == store.live_count
-    rows = list(store.rows_from(0))
+    assert sum(group.keys for group in whole.values()) == store.index.live_count
+    rows = list(store.rows.scan(0))
     assert sum(group.keys + group.old_rows for group in whole.values()) == len(rows)
     total = sum(group.live_bytes + group.old_bytes for group in whole.values())
     assert total == sum(len(row) for _, row in rows)

@@ -424,7 +424,7 @@ def test_watches_of_later_revisions_cost_the_writes_before_nothing() -> None:
             super()._place(revision)
 
     target = machine()
-    target.hub = Hub(target.kv.row)
+    target.hub = Hub(target.kv.rows.get)
     target.hub.add(Watcher("s", 1, b"a", b"", 9))
     put(target, b"a")
     target.hub.add(Watcher("s", 2, b"a", b"", 6))

@@ -19,7 +19,7 @@ from raftkv.server.disks import limits as disk_limits
 from raftkv.server.disks.flushing import FLUSH_EVERY_S
 from raftkv.server.process import pace
 from raftkv.store import limits as store_limits
-from raftkv.store.large import LargeStore
+from raftkv.store.lmdb_index import LmdbIndex
 from raftkv.values import Index, Term
 from tests.kit.stored_member import StoredMember, load_files
 
@@ -62,7 +62,7 @@ def test_a_copy_takes_over_nothing_of_an_index_that_could_not_be_deleted(
         member.run(1)
     release()
     member.run(1)
-    assert isinstance(member.machine.kv, LargeStore)
+    assert isinstance(member.machine.kv.index, LmdbIndex)
     assert len(member.machine.kv.row_ids(b"\0", b"\0", 0)) == 9
     member.close()
 
@@ -125,13 +125,13 @@ def test_memory_and_files_do_not_grow_under_steady_writes(
     member.apply((Index(1), Term(1), [put(b"first")] * 5))
     member.run(1)
     member.restart([])
-    assert isinstance(member.machine.kv, LargeStore) == (rows_in_memory == 3)
+    assert isinstance(member.machine.kv.index, LmdbIndex) == (rows_in_memory == 3)
     commands = [put(b"%d" % number, bytes(value_bytes)) for number in range(rows)]
     for turn in range(2, 600):
         compaction = [] if turn % 30 else [encode_compact(member.machine.kv.revision)]
         member.apply((Index(turn), Term(1), commands + compaction))
         member.run(FLUSH_EVERY_S, batches_left=batches_left)
-    held = len(member.machine.kv._overlay), member.files.view.view.count(Table.ROWS)
+    held = len(member.machine.kv.rows.overlay), member.files.view.view.count(Table.ROWS)
     member.close()
     assert held[0] <= 100 * rows, "in memory"
     assert held[1] <= 200 * rows, "in the files"
@@ -152,7 +152,7 @@ def test_a_store_that_grows_large_keeps_what_the_disk_has_yet_to_hear(
     member.run(1)
     apply(put(b"k0"))
     member.run(1)  # the rows are in the index now: the next commit says so
-    assert not isinstance(member.machine.kv, LargeStore)
+    assert not isinstance(member.machine.kv.index, LmdbIndex)
     apply(put(b"k0"))
     member.flushing.flush(commit=True)
     delete = bytes((CommandKind.DELETE_RANGE,)) + encode(m.DeleteRangeRequest(b"k1"))
@@ -160,7 +160,7 @@ def test_a_store_that_grows_large_keeps_what_the_disk_has_yet_to_hear(
     apply(encode_compact(member.machine.kv.revision))
     member.loop.advance(0.1)
     member.write(batches_left=len(member.thread._queue) - 1)
-    assert isinstance(member.machine.kv, LargeStore)
+    assert isinstance(member.machine.kv.index, LmdbIndex)
     assert member.machine.kv.latest(b"k1") is None
     member.close()
 
@@ -183,8 +183,8 @@ def test_the_index_is_complete_soon_though_the_flush_thread_is_never_idle(
             member.restart(log)
             assert member.thread.is_indexing, "the start did not wait for it"
     kv = member.machine.kv
-    assert isinstance(kv, LargeStore)
-    assert kv.live_count == len(kv.row_ids(b"\0", b"\0", 0)) == 4401
+    assert isinstance(kv.index, LmdbIndex)
+    assert kv.index.live_count == len(kv.row_ids(b"\0", b"\0", 0)) == 4401
     member.close()
 
 

@@ -39,7 +39,7 @@ def test_loading_tells_how_many_rows_it_has() -> None:
         store.put(b"%d" % (number % 100), b"", 0)
         store.commit()
     store.changes = []
-    view.rows = {row_id: store.row(row_id) for row_id in store._overlay}
+    view.rows = {row_id: store.rows.get(row_id) for row_id in store.rows.overlay}
     told: list[int] = []
     KeyValueStore.load(view, store.revision, 0, told.append)
     assert told == [0, 65536]
