@@ -106,11 +106,11 @@ def find_misfits(
         if kv.refusal is not None or kv.compact_revision > after:
             raise COMPACTED.copy()
         size_bytes = 0
-        for count, (row_id, row) in enumerate(kv.rows_from(first)):
+        for count, (row_id, row) in enumerate(kv.rows.scan(first)):
             if row_id >= end or count >= SEARCH_ROWS or size_bytes >= SEARCH_BYTES:
                 return None, row_id
             previous_id = kv.previous_id(key_of(row), row_id)
-            previous = kv.row(previous_id) if previous_id else None
+            previous = kv.rows.get(previous_id) if previous_id else None
             if not _follows_on(row_id, row, previous):
                 return (key_of(row), row_id >> REVISION_SHIFT, previous), row_id + 1
             size_bytes += len(row) + len(previous or b"")
@@ -243,15 +243,9 @@ class Comparison:
 
         def read(kv: KeyValueStore) -> tuple[list[bytes], bytes]:
             kv.check_revision(revision)
-            rows, size_bytes = list[bytes](), 0
-            found = kv.visible_from(first, _ALL, revision, PAGE_KEYS + 1)
-            for count, (key, row_id) in enumerate(found):
-                if count == PAGE_KEYS or size_bytes >= SEARCH_BYTES:
-                    return rows, key
-                if row_id:
-                    rows.append(kv.row(row_id))
-                    size_bytes += len(rows[-1])
-            return rows, _ALL
+            keys, row_ids, rest = kv.index.page(first, _ALL, revision, PAGE_KEYS)
+            rows = kv.rows.get_many(row_ids, SEARCH_BYTES - 1)
+            return rows, keys[len(rows)] if len(rows) < len(keys) else rest or _ALL
 
         rows, end = _read_store(self._host, read, self._is_over)
         return [decode(m.KeyValue, row) for row in rows], end

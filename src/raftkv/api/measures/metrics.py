@@ -181,7 +181,7 @@ FIGURES: Final = (
         "etcd_debugging_mvcc_keys_total",
         "gauge",
         "Keys that exist.",
-        lambda h: h.machine.kv.live_count,
+        lambda h: h.machine.kv.index.live_count,
     ),
     Figure(
         "etcd_debugging_mvcc_current_revision",

@@ -166,7 +166,7 @@ def describe(host: Host) -> dict[str, Any]:
         "applied": host.replica.applied_index,
         "pending": host.replica.pending_count,
         "revision": machine.kv.revision,
-        "keys": machine.kv.live_count,
+        "keys": machine.kv.index.live_count,
         "watchers": machine.hub.watchers_count + machine.history_v2.waiters_count,
         "leases": len(machine.lessor.leases),
         "sizeBytes": host.size_bytes(),

@@ -83,7 +83,7 @@ def _first(host: Host, prefix: bytes, before: int = 0) -> m.KeyValue | None:
     kv = host.machine.kv
     queue = host.range_cache.list_by_age(kv, prefix, prefix_end(prefix))
     at = bisect_left(queue, before, key=itemgetter(1)) - 1 if before else 0
-    return decode(m.KeyValue, kv.row(queue[at][0])) if 0 <= at < len(queue) else None
+    return decode(m.KeyValue, kv.rows.get(queue[at][0])) if 0 <= at < len(queue) else None
 
 
 class _Candidacy:
@@ -294,7 +294,7 @@ class _Candidacy:
         place that has become the first is given up only if the caller has left just now.
         """
         host = self._host
-        own = host.machine.kv.numbers(self.key)[1]
+        own = host.machine.kv.index.revisions(self.key)[1]
         if own != self.revision or find_stale_refusal(host) is not None:
             return
         before = _first(host, self._prefix, self.revision)

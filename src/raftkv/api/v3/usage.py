@@ -163,7 +163,7 @@ class _Counting:
         host, store = self._host, self._store
         if not self._call.is_open:
             return
-        if host.machine.kv is not store.current:  # a snapshot took its place
+        if host.machine.kv is not store:  # a snapshot took its place
             self._call.fail(TIMEOUT)
         elif self._count.step():
             header = make_header(host)

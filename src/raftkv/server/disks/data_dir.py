@@ -61,7 +61,6 @@ from raftkv.server.disks.start_check import begin_checks, check_store, end_check
 from raftkv.server.process.notify import StartProgress
 from raftkv.server.settings.config import Config, check_log_place
 from raftkv.server.settings.flags import ConfigError
-from raftkv.store.large import LargeStore
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.alarms import Alarms
 from raftkv.store.v2.tree import TreeV2
@@ -446,7 +445,7 @@ def _open_files(config: Config, progress: StartProgress) -> Opened:
     environment = Environment(member / "store")
     environment.correct_checksums(corrections)
     view = StoreView(environment.view())
-    kv.use_view(view)
+    kv.rows.view = view
     metadata, hard_state = contents.metadata, contents.hard_state
     try:
         _check_own_log(config, view.view, contents)
@@ -562,7 +561,9 @@ def _load_keys(view: StoreView, tell: Callable[[int], None] = lambda _: None) ->
     compact_revision = view.view.number(schema.META_COMPACT_REVISION)
     index = read_state(view.view)
     if index is not None and index.is_complete:
-        return LargeStore(view, revision, compact_revision, index.live_count, index.forgotten)
+        kv = KeyValueStore(view, revision, compact_revision)
+        kv.use_lmdb_index(index.live_count, index.forgotten)
+        return kv
     return KeyValueStore.load(view, revision, compact_revision, tell)
 
 
@@ -577,7 +578,7 @@ def load_machine(
     tree = TreeV2.load(rows, meta.number(schema.META_V2_INDEX))
     lessor = Lessor.load(meta.scan(Table.LEASES))
     if lessor.leases:
-        lessor.attach_all(kv.leased_keys())
+        lessor.attach_all(kv.index.leased_keys())
     try:
         standby = decode_standby_row(meta.get(Table.META, schema.META_STANDBY) or b"")
     except ValueError as error:

@@ -25,7 +25,7 @@ from raftkv.server.disks.store_files import StoreFiles
 from raftkv.server.disks.threads import FlushBatch, meta_rows
 from raftkv.server.process.pace import Forgetting, Pace
 from raftkv.store import limits as store_limits
-from raftkv.store.large import LargeStore
+from raftkv.store.memory_index import MemoryIndex
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.upkeep.garbage_rows import GarbageRows
 from raftkv.values import Index
@@ -103,8 +103,8 @@ class Flushing:
         self._garbage = GarbageRows()
         self._forgotten = 0
         """Up to this revision, what may be forgotten is deleted."""
-        self._former: KeyValueStore | None = None
-        """The store whose index was in memory, while that is freed."""
+        self._former: MemoryIndex | None = None
+        """The replaced index, while it is being freed."""
         self._written_count = 0
         """Rows, when the timer last looked."""
         self._flushed_bytes = 0
@@ -146,18 +146,18 @@ class Flushing:
     def _look(self) -> None:
         """Flush if there is enough to do."""
         machine = self._machine
-        if self._former is not None and self._former.dissolve(limits.KEYS_FREED):
+        if self._former is not None and self._former.free(limits.KEYS_FREED):
             self._former = None
-        is_clean = not (self._garbage or machine.kv.has_garbage)
+        is_clean = not (self._garbage or machine.kv.compactor.has_garbage)
         written = self._note_written(has_garbage=not is_clean)
-        holds_more = machine.kv.release_slice(RELEASED_PER_WRITTEN * written)
+        holds_more = machine.kv.evict_flushed(RELEASED_PER_WRITTEN * written)
         now = self._loop.time()
         wait_s = COMMIT_V2_EVERY_S if self._has_only_v2 else COMMIT_EVERY_S
         commit = now >= self._last_commit_s + wait_s or bool(self._when_committed)
         is_busy = self._forget_pace.is_busy(now)  # always asked: it judges since it was last asked
         may_forget = self._files.takes_rows and not holds_more
         deleted = self._forget(is_busy=is_busy) if may_forget else []
-        gone = 0 if self._garbage else machine.kv.forgotten_until
+        gone = 0 if self._garbage else machine.kv.compactor.pruned_revision
         while self._when_forgotten and (is_clean or self._when_forgotten[0][0] <= gone):
             self._when_committed.append(self._when_forgotten.popleft()[1])
             commit = True
@@ -185,7 +185,9 @@ class Flushing:
         """Whether the last commit has no rows left that are compacted."""
         kv = self._machine.kv
         is_deleting = self._has_deletions or any(one.has_deletions for one in self._commits)
-        return kv.forgotten_until >= kv.compact_revision and not (self._garbage or is_deleting)
+        return kv.compactor.pruned_revision >= kv.compact_revision and not (
+            self._garbage or is_deleting
+        )
 
     def _look_soon(self) -> None:
         """Somebody waits."""
@@ -211,10 +213,10 @@ class Flushing:
         if self._machine.is_emptied:
             return []  # what could be deleted is deleted with the rest
         steps, due = self._forgetting.take(self._files.thread.backlog, is_busy=is_busy)
-        is_enough = not kv.is_forgetting or len(self._garbage) >= limits.GARBAGE_ROWS_MAX
+        is_enough = not kv.compactor.is_pruning or len(self._garbage) >= limits.GARBAGE_ROWS_MAX
         if self._garbage and is_enough:
             return self._garbage.take((steps + due) * limits.DELETED_PER_STEP)
-        self._garbage.add(kv.forget_slice(steps, due))
+        self._garbage.add(kv.compactor.prune(steps, due))
         return []
 
     def flush(self, *, commit: bool, deleted: Sequence[int] = ()) -> None:
@@ -249,8 +251,8 @@ class Flushing:
             others += meta_rows(applied, self._replica.applied_term, state, machine)
             batch.events = machine.history_v2.take_unsaved()
             if not self._garbage:
-                self._forgotten = machine.kv.forgotten_until
-            batch.indexed = (applied, machine.kv.live_count, self._forgotten)
+                self._forgotten = machine.kv.compactor.pruned_revision
+            batch.indexed = (applied, machine.kv.index.live_count, self._forgotten)
             self._committed_index = applied
             self._commits.append(
                 _Commit(
@@ -270,8 +272,8 @@ class Flushing:
     def _on_committed(self) -> None:
         ended = self._commits.popleft()
         self._files.committed()
-        ended.kv.use_view(self._files.view)
-        ended.kv.forget_flushed(ended.row_ids)
+        ended.kv.rows.view = self._files.view
+        ended.kv.mark_flushed(ended.row_ids)
         self._judge_size(ended)
         self.durable_index = ended.applied
         self._synced(ended.applied)
@@ -281,14 +283,11 @@ class Flushing:
     def _judge_size(self, ended: _Commit) -> None:
         """Once there are too many rows for an index in memory, have one in the files and use that."""
         kv, view, thread = self._machine.kv, self._files.view, self._files.thread
-        if isinstance(kv, LargeStore) or ended.kv is not kv:
+        if not isinstance(kv.index, MemoryIndex) or ended.kv is not kv:
             return
         if ended.batch.is_indexed:
-            self._machine.kv = large = LargeStore.continuing(kv, view)
-            self._former = kv
-            for commit in self._commits:
-                if commit.kv is kv:
-                    commit.kv = large
+            self._former = kv.index
+            kv.use_lmdb_index(kv.index.live_count, kv.compactor.pruned_revision)
         elif not thread.has_index and view.view.count(Table.ROWS) > backend_limits.ROWS_IN_MEMORY:
             thread.build_index()
 
@@ -321,7 +320,7 @@ class Flushing:
 
         def ended(error: ApiError | None) -> None:
             if error is None and not self._machine.is_emptied:
-                self._machine.kv.use_view(self._files.view)
+                self._machine.kv.rows.view = self._files.view
             done(error)
 
         is_busy = self._forget_pace.is_busy(self._loop.time())

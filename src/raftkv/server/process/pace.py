@@ -24,7 +24,7 @@ FORGET_DUE_PART: Final = 4
 
 
 class Forgetting:
-    """How many steps (``KeyValueStore.forget_slice``) a compaction may take now.
+    """How many steps (``Compactor.prune``) a compaction may take now.
 
     Each step of writing makes two due, and they stay due until they are taken. So no compaction is
     slower than what it has to follow, however rarely it has its turn.
