@@ -14,7 +14,7 @@ from etcdwire.hot import encode_field
 from etcdwire.messages import KeyValue, RangeRequest, SortOrder, SortTarget
 from etcdwire.protobuf import decode, encode_varint
 from raftkv.store import limits
-from raftkv.store.index import ROW_END, Origin
+from raftkv.store.index import ROW_END, Origin, last_row_id
 from raftkv.store.mvcc import KeyValueStore, main_revision
 from raftkv.store.pages import find_keys, join_rows, read_rows, without_value
 
@@ -93,13 +93,19 @@ def _read_rows(store: KeyValueStore, row_ids: list[int], bytes_max: int | None) 
     return rows
 
 
+def answer_key(store: KeyValueStore, key: bytes) -> bytes:
+    """``answer_range`` for one key without options, inside an open revision."""
+    row_id = store.index.find(key)
+    return encode_field(b"\x12", store.rows.get(row_id)) + b"\x20\x01" if row_id else b""
+
+
 def _answer_one(store: KeyValueStore, request: RangeRequest) -> bytes:
-    row_ids = store.row_ids(request.key, b"", request.revision)
-    if not row_ids:
+    row_id = store.index.find(request.key, last_row_id(request.revision))
+    if not row_id:
         return b""
     if request.count_only:
         return b"\x20\x01"
-    row = store.rows.get(row_ids[0])
+    row = store.rows.get(row_id)
     if request.keys_only:
         row = without_value(row)
     return encode_field(b"\x12", row) + b"\x20\x01"

@@ -6,7 +6,8 @@ when the whole transaction is done, and its ids differ per member.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from functools import lru_cache
 from operator import attrgetter, eq, gt, lt, ne
 from typing import Any, Final
 
@@ -35,8 +36,9 @@ from etcdwire.messages import (
     TxnRequest,
 )
 from etcdwire.protobuf import decode, encode_varint
+from etcdwire.usual_txn import DELETE, PUT, RANGE, UsualTxn
 from raftkv.store.mvcc import Change, KeyValueStore
-from raftkv.store.ranges import answer_range
+from raftkv.store.ranges import answer_key, answer_range
 
 _ORDER_MAX: Final = int(SortOrder.DESCEND)
 _SORTED_BY_MAX: Final = int(SortTarget.VALUE)
@@ -45,6 +47,23 @@ _COMPARED_MAX: Final = int(CompareTarget.LEASE)
 """Reading these from the enumerations takes as long as all other checks of a request."""
 NESTING_MAX: Final = 64
 """Transactions inside transactions; recursion on input stays bounded."""
+
+_Step = tuple[int, Any, bytes, int]
+"""(kind, operand, value, lease), as ``read_usual_txn`` decodes an operation.
+
+The operand of ``RANGE``, ``PUT`` and ``DELETE`` is a key, or the whole request if it may have options.
+"""
+_BEGIN: Final = 0
+_END: Final = 1
+"""These enclose a nested transaction. The value of ``_BEGIN`` is its field ``succeeded``."""
+_SUCCEEDED: Final = b"\x10\x01"
+_RELATIONS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
+"""By ``CompareResult``."""
+_FIELDS: Final = [
+    *map(attrgetter, ("version", "create_revision", "mod_revision", "value", "lease"))
+]
+"""By ``CompareTarget``. ``KeyIndex.revisions`` returns the first three in reverse order."""
+_MOD: Final = int(CompareTarget.MOD)
 
 
 # --- validation: before anything is proposed ------------------------------------------------
@@ -196,10 +215,7 @@ def apply_put(store: KeyValueStore, request: PutRequest) -> bytes:
         store.leases.require(request.lease)
     value, lease = request.value, request.lease
     if request.ignore_value or request.ignore_lease:
-        row = store.latest(request.key)
-        if row is None:
-            raise KEY_NOT_FOUND.copy()
-        current = decode(KeyValue, row)
+        current = decode(KeyValue, _require_key(store, request.key))
         value = current.value if request.ignore_value else value
         lease = current.lease if request.ignore_lease else lease
     change = store.put(request.key, value, lease)
@@ -220,170 +236,151 @@ def apply_delete(store: KeyValueStore, request: DeleteRangeRequest) -> bytes:
 
 
 def apply_txn(
-    store: KeyValueStore, request: TxnRequest, *, is_answered: bool = True
+    store: KeyValueStore, txn: TxnRequest | UsualTxn, *, is_answered: bool = True
 ) -> tuple[int, bytes]:
-    """Run a whole transaction as one revision: (revision after it, response without header).
+    """Run a transaction as one revision; return (the store's revision, the response).
 
-    The response is empty where no client waits for it: what only reads is then left out.
+    If no client waits for the response, reads are skipped and it is empty.
 
     Raises:
-        RequestError: a read of a compacted revision or an ``ignore_*`` put of a missing key; both
-            are found before the first write, so that nothing is half done.
+        RequestError: see ``_check_steps``. Nothing has been written then.
     """
-    path: dict[int, bool] = {}
-    operations = _choose(store, request, path)
-    _check_chosen(store, operations)
+    succeeded, steps = _choose_branch(store, txn)
+    _check_steps(store, steps)
     store.begin()
-    if is_answered:
-        body = _run(store, request, path)
-    else:
-        _write(store, operations)
-        body = b""
-    return store.commit(), body
+    results = []
+    for kind, operand, value, lease in steps:
+        body = value if kind == _BEGIN else b""
+        if kind == PUT:
+            if type(operand) is bytes:
+                store.put(operand, value, lease)
+            else:
+                body = apply_put(store, operand)
+        elif kind == DELETE:
+            if type(operand) is bytes:
+                body = b"\x10\x01" if store.delete_range(operand, b"") else b""
+            elif is_answered:
+                body = apply_delete(store, operand)
+            else:
+                store.delete_range(operand.key, operand.range_end)
+        elif kind == RANGE and is_answered:
+            body = (answer_key if type(operand) is bytes else answer_range)(store, operand)
+        if is_answered:
+            results.append((kind, store.revision_so_far, body))
+    return store.commit(), _encode_response(succeeded, results) if is_answered else b""
 
 
 class DecidedReads:
-    """A transaction that writes nothing, with its guards evaluated: its ranges may take many steps."""
+    """A read-only transaction whose branch is chosen. The caller reads its ranges, in many steps."""
 
     def __init__(self, store: KeyValueStore, request: TxnRequest) -> None:
-        """Decide by the present revision.
-
-        Raises:
-            RequestError: one of the ranges cannot be read.
-        """
-        self._request = request
-        self._path: dict[int, bool] = {}
-        operations = _choose(store, request, self._path)
-        _check_chosen(store, operations)
+        """Raise a ``RequestError`` if one of the ranges cannot be read."""
+        self._succeeded, self._steps = _choose_branch(store, request)
+        _check_steps(store, self._steps)
         store.check_revision(0)
         self.revision = store.revision
-        self.ranges = [one.request_range for one in operations if one.request_range is not None]
+        self.ranges: list[RangeRequest] = [step[1] for step in self._steps if step[0] == RANGE]
 
     def join(self, answers: list[bytes]) -> bytes:
-        """The response of ``apply_txn``, from those to ``ranges``; all without headers."""
-        return self._join(self._request, iter(answers))
-
-    def _join(self, request: TxnRequest, answers: Iterator[bytes]) -> bytes:
-        succeeded = self._path[id(request)]
-        parts = [b"\x10\x01"] if succeeded else []
-        for operation in request.success if succeeded else request.failure:
-            if operation.request_txn is None:
-                parts += _wrap_answer(b"\x0a", self.revision, next(answers))
-            else:
-                parts.append(_wrap_nested(self._join(operation.request_txn, answers)))
-        return b"".join(parts)
+        """Return the response of ``apply_txn``, given the responses to ``ranges``."""
+        bodies = iter(answers)
+        results = [
+            (kind, self.revision, next(bodies) if kind == RANGE else value)
+            for kind, _, value, _ in self._steps
+        ]
+        return _encode_response(self._succeeded, results)
 
 
-def _choose(store: KeyValueStore, request: TxnRequest, path: dict[int, bool]) -> list[RequestOp]:
-    """Evaluate all guards against the state before the transaction, as etcd does.
+def _choose_branch(store: KeyValueStore, txn: TxnRequest | UsualTxn) -> tuple[bytes, list[_Step]]:
+    """Return the encoded field ``succeeded``, and the steps to run.
 
-    Returns what is to be done, in order, that of nested transactions in their place.
+    As in etcd, nested comparisons also see the state before the whole transaction.
     """
-    succeeded = True
-    for guard in request.compare:
-        if not _holds(store, guard):
-            succeeded = False
+    if isinstance(txn, tuple):
+        for key, target, result, number in txn[0]:
+            if not _RELATIONS[result](store.index.revisions(key)[_MOD - target], number):
+                return b"", txn[2]
+        return _SUCCEEDED, txn[1]
+    succeeded, branch = _SUCCEEDED, txn.success
+    for compare in txn.compare:
+        if not _holds(store, compare):
+            succeeded, branch = b"", txn.failure
             break
-    path[id(request)] = succeeded
-    chosen = request.success if succeeded else request.failure
-    for operation in chosen:
-        if operation.request_txn is not None:
-            break
-    else:
-        return chosen
-    found: list[RequestOp] = []
-    for operation in chosen:
-        inner = operation.request_txn
-        found += [operation] if inner is None else _choose(store, inner, path)
-    return found
-
-
-def _check_chosen(store: KeyValueStore, operations: list[RequestOp]) -> None:
-    """Find what cannot be done: all puts before the first range, as etcd does."""
-    for operation in operations:
-        put = operation.request_put
-        if put is not None and (put.lease or put.ignore_value or put.ignore_lease):
-            if (put.ignore_value or put.ignore_lease) and store.latest(put.key) is None:
-                raise KEY_NOT_FOUND.copy()
-            if put.lease:
-                store.leases.require(put.lease)
-    for operation in operations:
-        if operation.request_range is not None and operation.request_range.revision:
-            store.check_revision(operation.request_range.revision)
-
-
-def _write(store: KeyValueStore, operations: list[RequestOp]) -> None:
-    """Do what a transaction writes, and nothing else."""
-    for operation in operations:
+    steps: list[_Step] = []
+    for operation in branch:
         if operation.request_put is not None:
-            apply_put(store, operation.request_put)
-        elif operation.request_delete_range is not None:
-            delete = operation.request_delete_range
-            store.delete_range(delete.key, delete.range_end)
-
-
-def _run(store: KeyValueStore, request: TxnRequest, path: dict[int, bool]) -> bytes:
-    succeeded = path[id(request)]
-    parts = [b"\x10\x01"] if succeeded else []
-    for operation in request.success if succeeded else request.failure:
-        if operation.request_put is not None:
-            tag, body = b"\x12", apply_put(store, operation.request_put)
+            steps.append((PUT, operation.request_put, b"", operation.request_put.lease))
         elif operation.request_range is not None:
-            tag, body = b"\x0a", answer_range(store, operation.request_range)
+            steps.append((RANGE, operation.request_range, b"", 0))
         elif operation.request_delete_range is not None:
-            tag, body = b"\x1a", apply_delete(store, operation.request_delete_range)
+            steps.append((DELETE, operation.request_delete_range, b"", 0))
+        elif operation.request_txn is not None:
+            outcome, nested = _choose_branch(store, operation.request_txn)
+            steps += [(_BEGIN, None, outcome, 0), *nested, (_END, None, b"", 0)]
+    return succeeded, steps
+
+
+def _check_steps(store: KeyValueStore, steps: list[_Step]) -> None:
+    """Refuse puts that need a missing key or lease, and then unreadable revisions: etcd's order."""
+    revisions = []
+    for kind, operand, _, lease in steps:
+        if type(operand) is not bytes:
+            if kind == RANGE and operand.revision:
+                revisions.append(operand.revision)
+            elif kind == PUT and (operand.ignore_value or operand.ignore_lease):
+                _require_key(store, operand.key)
+        if lease:
+            store.leases.require(lease)
+    for revision in revisions:
+        store.check_revision(revision)
+
+
+def _require_key(store: KeyValueStore, key: bytes) -> bytes:
+    row = store.latest(key)
+    if row is None:
+        raise KEY_NOT_FOUND.copy()
+    return row
+
+
+def _encode_response(succeeded: bytes, results: list[tuple[int, int, bytes]]) -> bytes:
+    """Encode (kind, revision, body) of each step. A response has the same tag as its request."""
+    parts, outer = [succeeded], []
+    encoded, number = 0, b""
+    for kind, revision, body in results:
+        if kind > _END:
+            if revision != encoded:
+                encoded, number = revision, encode_varint(revision)
+            parts += (_encode_prefix(kind, len(number), len(body)), number, body)
+        elif kind == _BEGIN:
+            outer.append(parts)
+            parts = [b"\x0a\0", body]  # etcd leaves a nested header empty
         else:
-            assert operation.request_txn is not None
-            parts.append(_wrap_nested(_run(store, operation.request_txn, path)))
-            continue
-        parts += _wrap_answer(tag, store.revision_so_far, body)
+            nested, parts = b"".join(parts), outer.pop()
+            parts.append(encode_field(b"\x1a", encode_field(b"\x22", nested)))
     return b"".join(parts)
 
 
-def _wrap_answer(tag: bytes, revision: int, body: bytes) -> tuple[bytes, ...]:
-    """The answer to one operation, as the parts of a field of the response."""
-    number = encode_varint(revision)
-    answer = b"\x0a%c\x18%b%b" % (len(number) + 1, number, body)
-    size = encode_varint(len(answer))
-    return b"\x1a", encode_varint(len(answer) + len(size) + 1), tag, size, answer
+@lru_cache(maxsize=4096)
+def _encode_prefix(kind: int, revision_bytes: int, body_bytes: int) -> bytes:
+    """Encode the tags and lengths that precede the revision in one step's response."""
+    size = 3 + revision_bytes + body_bytes
+    head = b"%c%b" % (kind, encode_varint(size))
+    return b"\x1a%b%b\x0a%c\x18" % (encode_varint(len(head) + size), head, 1 + revision_bytes)
 
 
-def _wrap_nested(body: bytes) -> bytes:
-    """The response of a nested transaction as a field; etcd leaves its header empty."""
-    return encode_field(b"\x1a", encode_field(b"\x22", b"\x0a\0" + body))
-
-
-def _holds(store: KeyValueStore, guard: Compare) -> bool:
-    """Whether a guard holds: for each key of its range, or against zeroes when none exists."""
-    holds, target = _RELATIONS[guard.result], guard.target
-    if target in _NUMBERS and not guard.range_end:  # nearly all: the index knows
-        place, read = _NUMBERS[target]
-        return holds(store.index.revisions(guard.key)[place], read(guard) or 0)
-    row_ids = store.row_ids(guard.key, guard.range_end, 0)
-    # One at a time: the values of a range may be more than the memory holds.
-    rows = (decode(KeyValue, store.rows.get(row_id)) for row_id in row_ids) if row_ids else None
-    if target == CompareTarget.VALUE:
-        # A value that does not exist equals nothing, not even the empty value (etcd's rule).
-        return rows is not None and all(holds(row.value, guard.value or b"") for row in rows)
-    if target == CompareTarget.LEASE:
-        return all(holds(row.lease, guard.lease or 0) for row in rows or (KeyValue(),))
-    _, read = _NUMBERS[target]
-    return all(holds(read(row), read(guard) or 0) for row in rows or (KeyValue(),))
-
-
-_RELATIONS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
-"""In ``CompareResult``'s order."""
-_NUMBERS: Final[dict[int, tuple[int, Callable[[Compare | KeyValue], Any]]]] = {
-    int(target): (place, attrgetter(name))
-    for place, (target, name) in enumerate(
-        (
-            (CompareTarget.MOD, "mod_revision"),
-            (CompareTarget.CREATE, "create_revision"),
-            (CompareTarget.VERSION, "version"),
-        )
-    )
-}
-"""Place in ``KeyIndex.revisions``, and the number in guards and rows alike."""
+def _holds(store: KeyValueStore, compare: Compare) -> bool:
+    """Whether a comparison holds for each key of its range, or for zeroes if there is none."""
+    holds, target = _RELATIONS[compare.result], compare.target
+    read = _FIELDS[target]
+    if target <= _MOD and not compare.range_end:
+        return holds(store.index.revisions(compare.key)[_MOD - target], read(compare) or 0)
+    row_ids = store.row_ids(compare.key, compare.range_end, 0)
+    is_value = target == CompareTarget.VALUE
+    expected = read(compare) or (b"" if is_value else 0)
+    if not row_ids:  # in etcd, every comparison with a missing value fails
+        return not is_value and holds(0, expected)
+    # One at a time: a range's values may not fit in memory.
+    return all(holds(read(decode(KeyValue, store.rows.get(one))), expected) for one in row_ids)
 
 
 def list_operations(request: TxnRequest) -> list[RequestOp]:

@@ -67,7 +67,6 @@ from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import Change, KeyValueStore, main_revision
 from raftkv.store.txn import apply_delete, apply_put, apply_txn, has_puts, leases_of
 from raftkv.store.upkeep.alarms import Alarms
-from raftkv.store.usual_txn import apply_usual_txn
 from raftkv.store.v2.errors import RAFT_INTERNAL, V2Error
 from raftkv.store.v2.tree import EventV2, TreeV2
 from raftkv.values import Index, Term
@@ -443,7 +442,8 @@ class Machine:
                 revision = kv.commit()
             self._publish(revision)
             return revision, body
-        change = kv.put_and_commit(*usual)
+        key, key_field, value = usual  # faster than a call with a star
+        change = kv.put_and_commit(key, key_field, value)
         self.chain = crc32(change.row, self.chain)
         self._rows.append(change)
         if self.hub.watchers_count or self.feed is not None:
@@ -453,13 +453,11 @@ class Machine:
     def _apply_txn(self, command: bytes) -> tuple[int, bytes]:
         is_answered = self._is_answered
         expected = self._expected.pop(command, None) if is_answered else None
-        usual = read_usual_txn(command[1:]) if expected is None else expected
-        if isinstance(usual, tuple):
-            result = apply_usual_txn(self.kv, usual, is_answered=is_answered)
-        else:
-            request = usual or decode_logged_txn(command, has_reads=is_answered)
-            result = apply_txn(self.kv, request, is_answered=is_answered)
-        self._publish(result[0])
+        txn = expected or read_usual_txn(command[1:])
+        txn = txn or decode_logged_txn(command, has_reads=is_answered)
+        result = apply_txn(self.kv, txn, is_answered=is_answered)
+        if self.kv.changes:
+            self._publish(result[0])
         return result
 
     def _publish(self, revision: int) -> None:
@@ -468,12 +466,14 @@ class Machine:
             for change in changes:
                 self.chain = crc32(change.row, self.chain)
             self._rows.extend(changes)
+            self.kv.changes = []
+            if not self.hub.watchers_count and self.feed is None:
+                return
             if main_revision(changes[0].row_id) == revision:
                 self._announce(changes, revision)
             else:  # one request, too large for one revision
                 for part, found in groupby(changes, lambda change: main_revision(change.row_id)):
                     self._announce(list(found), part)
-            self.kv.changes = []
 
     def _announce(self, changes: Sequence[Change], revision: int) -> None:
         self.hub.notify(changes, revision)

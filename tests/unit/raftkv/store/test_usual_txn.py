@@ -14,7 +14,6 @@ from kvclient import delete, put
 from raftkv.store.interfaces import NoRows
 from raftkv.store.mvcc import KeyValueStore
 from raftkv.store.txn import apply_txn, check_txn
-from raftkv.store.usual_txn import apply_usual_txn
 
 KEYS = [b"a", b"b", b"c" * 127]
 NUMBERS = ("version", "create_revision", "mod_revision")
@@ -46,15 +45,15 @@ def make_txn(random: Random) -> m.TxnRequest:
     )
 
 
-def result_of(apply, store, txn, *, is_answered):
+def result_of(store, txn, *, is_answered):
     try:
-        return apply(store, txn, is_answered=is_answered)
+        return apply_txn(store, txn, is_answered=is_answered)
     except RequestError as error:
         return error.message
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_same_answers_and_rows_as_any_transaction(seed: int) -> None:
+def test_both_decoders_give_the_same_responses_and_rows(seed: int) -> None:
     random = Random(seed)
     one, other = KeyValueStore(NoRows()), KeyValueStore(NoRows())
     usual_count = 0
@@ -66,8 +65,8 @@ def test_same_answers_and_rows_as_any_transaction(seed: int) -> None:
         usual_count += 1
         check_txn(txn, 128)
         is_answered = random.random() < 0.7
-        found = result_of(apply_usual_txn, one, usual, is_answered=is_answered)
-        assert found == result_of(apply_txn, other, txn, is_answered=is_answered)
+        found = result_of(one, usual, is_answered=is_answered)
+        assert found == result_of(other, txn, is_answered=is_answered)
         assert one.changes == other.changes
         assert one.revision == other.revision
     assert usual_count > 15
@@ -89,11 +88,11 @@ def test_same_answers_and_rows_as_any_transaction(seed: int) -> None:
         m.TxnRequest([], [put("a", ""), put("b", ""), delete("a")]),
     ],
 )
-def test_all_others_are_left_to_the_general_code(txn: m.TxnRequest) -> None:
+def test_fast_decoder_declines_other_shapes(txn: m.TxnRequest) -> None:
     assert read_usual_txn(encode(txn)) is None
 
 
-def test_no_part_of_a_transaction_is_one() -> None:
+def test_truncated_transaction_is_not_decoded_as_whole() -> None:
     txn = make_txn(Random(3))
     whole = encode(txn)
     assert read_usual_txn(whole) is not None
@@ -102,7 +101,7 @@ def test_no_part_of_a_transaction_is_one() -> None:
         assert part is None or part != read_usual_txn(whole)
 
 
-def test_one_above_the_limit_is_read_no_further() -> None:
+def test_fast_decoder_stops_at_the_operation_limit() -> None:
     put = m.RequestOp(request_put=m.PutRequest(b"a", b"1"))
     guards = [m.Compare(0, 0, b"a", version=1)] * 3
     whole = encode(m.TxnRequest(guards, [put]))
