@@ -26,7 +26,7 @@ if __name__ == "__main__":
         chance = random.Random(int(os.environ["SHRUNKEN_LIMITS"]))
         choose_limits(chance, kept)
         held = chance.choice((5, 200, 500_000))  # in memory; what follows is in files
-        making = import_module("raftkv.server.new_replica")
+        making = import_module("raftkv.server.startup.new_replica")
         making.RaftSettings = partial(making.RaftSettings, hold_entries=held)
     if "ROWS_IN_MEMORY" in os.environ and find_spec("raftkv.backend.limits"):  # not in a release
         limits = import_module("raftkv.backend.limits")

@@ -20,11 +20,11 @@ from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.codecs.commands import CommandKind, encode_alarm, encode_compact, encode_expire
 from raftkv.replica.inputs import Input, ProposeMembership
 from raftkv.replica.state.standby import Phase
-from raftkv.server.answers import notify_listener
+from raftkv.server.consensus.notifications import notify_listener
+from raftkv.server.periodic.slow_disk import SlowDisk
 from raftkv.server.process.notify import describe_serving, notify_systemd
 from raftkv.server.process.steady_clock import TELL_TIME_MS
 from raftkv.server.settings.config import Config
-from raftkv.server.slow_disk import SlowDisk
 from raftkv.store.upkeep.auto_compaction import AutoCompaction
 from raftkv.values import NO_MEMBER, Member, MembershipChange, MembershipChangeKind
 

@@ -7,7 +7,7 @@ from typing import Final
 from raftkv.api.measures.counters import Metrics
 from raftkv.api.waiters import OwnWaiter
 from raftkv.replica.effects import Rejected, Rejection
-from raftkv.server.answers import notify_rejected
+from raftkv.server.consensus.notifications import notify_rejected
 
 _ANSWERS: Final = Rejection.INVALID_CHANGE, Rejection.TRANSFER_FAILED
 """Neither a write nor a read has failed. A learner's promotion is refused until it has caught up."""

@@ -19,16 +19,13 @@ from raftkv.api.versions import API_VERSION, PROGRAM_VERSION
 from raftkv.backend.errors import StorageError as BackendError
 from raftkv.log.errors import StorageError as LogError
 from raftkv.replica.codecs.commands import LOGGED_DEPTH_MAX
-from raftkv.server.admission import check_not_called, check_not_seen, check_restart
-from raftkv.server.audit_log import AuditLog
+from raftkv.server.audit.log import AuditLog
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.needs_repair import recording_reason
 from raftkv.server.disks.owners import naming_owner
 from raftkv.server.disks.snapshots.leftovers import remove_leftovers
 from raftkv.server.disks.space import make_room
-from raftkv.server.force import check_forced_first_start, force
-from raftkv.server.join import ask_members
 from raftkv.server.member import LocalMember
 from raftkv.server.peers.links import PeerConnection, PeerConnections
 from raftkv.server.process.event_loop import new_event_loop
@@ -43,7 +40,6 @@ from raftkv.server.process.standard_error import print_last_line
 from raftkv.server.protocols.http1 import Http1Codec
 from raftkv.server.protocols.http2_calls import Http2Calls
 from raftkv.server.protocols.http2_codec import Http2Codec
-from raftkv.server.readiness import say_ready
 from raftkv.server.samples.recorder import Recorder
 from raftkv.server.settings import flag_table, flags
 from raftkv.server.settings.config import Config, check, check_first_start, list_doubts
@@ -56,6 +52,10 @@ from raftkv.server.sockets.connection import (
     use_all_descriptors,
 )
 from raftkv.server.sockets.listeners import Bound, Listener, bind_all
+from raftkv.server.startup.force_new_cluster import check_forced_first_start, force
+from raftkv.server.startup.history_check import check_not_called, check_not_seen, check_restart
+from raftkv.server.startup.join import ask_members
+from raftkv.server.startup.readiness import say_ready
 from raftkv.server.trust.contexts import Contexts, load_contexts
 from raftkv.server.trust.guard import Guard
 from raftkv.server.trust.reloading import Reloader

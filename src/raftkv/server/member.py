@@ -31,22 +31,22 @@ from raftkv.raft.messages import HistoryNote
 from raftkv.replica.members.levels import STANDBYS
 from raftkv.replica.state.standby import StandbyState
 from raftkv.server.chores import Chores, monotonic_ms
+from raftkv.server.consensus.driver import Driver
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.clock_note import ClockNote
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.member_store import MemberStore
-from raftkv.server.driver import Driver
-from raftkv.server.new_replica import make_metrics, make_replica
 from raftkv.server.peers.peers import Peers
+from raftkv.server.periodic.quota import Quota
+from raftkv.server.periodic.scrub import Scrubbing
 from raftkv.server.process.background import BackgroundThreads
 from raftkv.server.process.notify import Watchdog
 from raftkv.server.process.steady_clock import ToldTime
-from raftkv.server.quota import Quota
-from raftkv.server.readiness import Readiness
-from raftkv.server.scrubbing import Scrubbing
 from raftkv.server.settings.config import Config
 from raftkv.server.sockets.outbox import Outbox
 from raftkv.server.standby import make_standby
+from raftkv.server.startup.new_replica import make_metrics, make_replica
+from raftkv.server.startup.readiness import Readiness
 from raftkv.server.successor import choose_successor
 from raftkv.store.range_cache import RangeCache
 from raftkv.values import NO_MEMBER, Member, MemberId, Membership, Term

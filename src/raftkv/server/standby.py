@@ -14,9 +14,9 @@ from raftkv.replication.proposals import LoopHost
 from raftkv.replication.standby import Standby
 from raftkv.server.disks import data_dir
 from raftkv.server.disks.snapshots.leftovers import SPOOL_PREFIX
-from raftkv.server.join import fetch_members
 from raftkv.server.peers.peers import Peers
 from raftkv.server.settings.config import Config
+from raftkv.server.startup.join import fetch_members
 from raftkv.values import Member
 
 ANSWER_S = 1.0

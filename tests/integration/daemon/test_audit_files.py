@@ -18,8 +18,8 @@ import pytest
 from etcdwire.messages import PutRequest, RangeRequest
 from etcdwire.protobuf import encode
 from raftkv.api.audit.lines import LEASE_EXPIRE, NO_SENDER, PUT, AuditedRequest, AuditFilter
-from raftkv.server.audit_files import AuditFiles
-from raftkv.server.audit_log import AuditLog
+from raftkv.server.audit.files import AuditFiles
+from raftkv.server.audit.log import AuditLog
 from raftkv.server.process.background import NICE
 from raftkv.server.settings.audit_settings import AuditSettings
 from raftkvctl.__main__ import run

@@ -30,7 +30,7 @@ from etcdwire.protobuf import encode
 from kvclient import Client, KvClientError, put
 from kvclient.archive.times import parse_time
 from raftkv.api.audit.lines import dropped_line
-from raftkv.server.audit_files import AuditFiles, RotatedError
+from raftkv.server.audit.files import AuditFiles, RotatedError
 from raftkvctl.__main__ import run
 from tests.integration.daemon.test_disk_full import fill
 from tests.integration.daemon.test_interrupted_commands import inherited

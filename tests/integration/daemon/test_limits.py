@@ -20,9 +20,9 @@ from raftkv.replica.codecs.batch import encode_batch
 from raftkv.replica.codecs.commands import CommandKind
 from raftkv.replica.effects import Persist
 from raftkv.server.disks.data_dir import next_incarnation
-from raftkv.server.join import fetch_members
 from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.sockets.accepting import TLS_HANDSHAKE
+from raftkv.server.startup.join import fetch_members
 from raftkv.values import Entry, EntryKind, Index
 from tests.conformance.api.runner import Server
 from tests.kit.authority import Authority

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.server.slow_disk import (
+from raftkv.server.periodic.slow_disk import (
     FLOOR_DIVISOR,
     REST_ELECTIONS,
     SAMPLES_MIN,

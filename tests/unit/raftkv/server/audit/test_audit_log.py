@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from raftkv.server import audit_files
-from raftkv.server.audit_files import AuditFiles, RotatedError
-from raftkv.server.audit_log import next_place
+from raftkv.server.audit import files as audit_files
+from raftkv.server.audit.files import AuditFiles, RotatedError
+from raftkv.server.audit.log import next_place
 
 NOON_S = 1_800_014_400
 

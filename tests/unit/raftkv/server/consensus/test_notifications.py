@@ -10,7 +10,7 @@ import pytest
 
 from etcdwire.errors import ApiError, Code
 from raftkv.replica.effects import Rejected, Rejection
-from raftkv.server.answers import (
+from raftkv.server.consensus.notifications import (
     notify_applied,
     notify_ready,
     notify_rejected,

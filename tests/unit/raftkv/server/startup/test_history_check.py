@@ -12,12 +12,12 @@ from threading import Thread
 import pytest
 
 from raftkv.member_ids import cluster_id_of
-from raftkv.server.admission import check_not_called
 from raftkv.server.peers.introductions import MAGIC
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import Config, check
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.listeners import bind_all
+from raftkv.server.startup.history_check import check_not_called
 from raftkv.server.trust.contexts import PEER_SERVER_NAME, load_contexts
 from tests.kit.authority import Authority
 from tests.kit.servers import free_ports

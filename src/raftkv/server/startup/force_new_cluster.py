@@ -10,9 +10,9 @@ from typing import Final
 
 from raftkv.replica.members.forcing import NotForceableError, force_alone, read_membership
 from raftkv.server.disks.data_dir import Opened
-from raftkv.server.join import fetch_members
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
+from raftkv.server.startup.join import fetch_members
 from raftkv.values import ClusterId, Member
 
 _LOG: Final = logging.getLogger("raftkv")

@@ -26,12 +26,12 @@ from raftkv.member_ids import cluster_id_of
 from raftkv.replica.members.forcing import read_membership
 from raftkv.server.disks.data_dir import Opened
 from raftkv.server.disks.needs_repair import NeedsRepairError, Reason
-from raftkv.server.join import REMEDY, Answer, fetch_members, refuse_if_seen
 from raftkv.server.peers.introductions import read_hello
 from raftkv.server.peers.links import RECONNECT_MAX_S
 from raftkv.server.settings.config import Config
 from raftkv.server.settings.flags import ConfigError
 from raftkv.server.sockets.listeners import BACKLOG, Bound
+from raftkv.server.startup.join import REMEDY, Answer, fetch_members, refuse_if_seen
 from raftkv.values import Member, Membership
 
 TIMEOUT_S: Final = 1.0

@@ -10,10 +10,10 @@ from threading import Thread
 
 import pytest
 
-from raftkv.server.join import ask_members
 from raftkv.server.settings import flags
 from raftkv.server.settings.config import check
 from raftkv.server.settings.flags import ConfigError
+from raftkv.server.startup.join import ask_members
 
 OWN_URL = "http://127.0.0.1:1"
 Row = dict[str, object]

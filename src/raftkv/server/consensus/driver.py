@@ -35,7 +35,8 @@ from raftkv.replica.leases import LeaseAsks, LeaseQuestion
 from raftkv.replica.state.standby import Phase
 from raftkv.replica.step import Replica
 from raftkv.replication.standby import Standby
-from raftkv.server.answers import (
+from raftkv.server.chores import Chores, monotonic_ms
+from raftkv.server.consensus.notifications import (
     notify_answered,
     notify_applied,
     notify_ready,
@@ -44,12 +45,11 @@ from raftkv.server.answers import (
     notify_waiters_v2,
     notify_watchers,
 )
-from raftkv.server.chores import Chores, monotonic_ms
 from raftkv.server.disks import data_dir
+from raftkv.server.disks.held_writes import HeldWrites
 from raftkv.server.disks.member_store import MemberStore
 from raftkv.server.disks.needs_repair import Reason, record_reason
 from raftkv.server.failures import notify_failed
-from raftkv.server.held_writes import HeldWrites
 from raftkv.server.peers.peers import Peers
 from raftkv.server.process.steady_clock import boot_ns
 from raftkv.server.settings.config import Config

@@ -24,7 +24,7 @@ from typing import Final
 
 from raftkv.api.audit.lines import AuditedRequest, AuditLines, EndedPut, dropped_line
 from raftkv.log.segment import sync_directory
-from raftkv.server.audit_files import AuditFiles
+from raftkv.server.audit.files import AuditFiles
 from raftkv.server.settings.audit_settings import AuditSettings
 
 WAITING_BYTES_MAX: Final = 16 << 20

@@ -1,0 +1,1 @@
+"""The shell around the replica: it queues inputs and carries out effects."""

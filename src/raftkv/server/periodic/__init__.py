@@ -1,0 +1,1 @@
+"""The tasks that a member runs on a timer."""

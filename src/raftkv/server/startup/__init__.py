@@ -1,0 +1,1 @@
+"""The steps of a start: checking, joining or forcing a cluster, and announcing readiness."""
